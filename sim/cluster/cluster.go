@@ -375,6 +375,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		// The executor needs no cleanup, because it stops when the node crashes.
 		executor.Start(executor.Config{
 			Host: n, Client: peers, Name: n.Name(), Tasks: e.Tasks, Files: e.Files, Logger: c.log(n),
+			OpenStore: w.BorrowStore,
 		})
 	}
 

@@ -61,6 +61,8 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 	e.job.Reason = truncate(reason)
 	e.job.Finished = now.UnixNano()
 	e.job.Held = false
+	dropSnapshotCursor(e.job)
+
 	own := s.changes
 	s.changes = nil
 	s.releaseDependents(now, e.job)

@@ -16,7 +16,8 @@
 //	                     +---- backoff ----+   up to MaxAttempts times; then the files count as failed
 //
 // Loading metadata and changing attributes need no tasks: the listing task has the leader do the
-// work in steps (see InSteps).
+// work in steps (see InSteps). The listing task also does all work on a dataset snapshot; see
+// package snapshotjob.
 //
 // # Failover
 //

@@ -20,6 +20,8 @@ type Kind struct {
 	HasFinalStep bool
 	// System is set if only the cluster itself starts such jobs.
 	System bool
+	// Snapshot is set if the job manages a dataset snapshot, and needs JobSpec.Snapshot.
+	Snapshot bool
 }
 
 // The names of the kinds.
@@ -37,6 +39,11 @@ const (
 	Repair        = "repair"
 	Evacuate      = "evacuate"
 	Enforce       = "policy"
+
+	CreateSnapshot = "snapshot-create"
+	ImportSnapshot = "snapshot-import"
+	RemoveSnapshot = "snapshot-rm"
+	PruneSnapshots = "snapshot-prune"
 )
 
 // Kinds lists all kinds of job.
@@ -53,6 +60,10 @@ var Kinds = []Kind{
 	{Name: Consistency, Short: "compare the namespace and cached data with the under stores", Directories: true},
 	{Name: Remove, Short: "remove a tree, also from its under store", HasFinalStep: true},
 	{Name: SetAttributes, Short: "change the attributes of trees"},
+	{Name: CreateSnapshot, Short: "create a dataset snapshot", Snapshot: true},
+	{Name: ImportSnapshot, Short: "import a dataset snapshot from a repository", Snapshot: true},
+	{Name: RemoveSnapshot, Short: "remove a dataset snapshot", Snapshot: true},
+	{Name: PruneSnapshots, Short: "remove what no dataset snapshot uses from a repository", Snapshot: true},
 	{Name: Repair, Short: "re-replicate files that have lost replicas", System: true},
 	{Name: Evacuate, Short: "copy unpersisted blocks off decommissioning workers", System: true},
 	{Name: Enforce, Short: "enforce the policies", System: true},
@@ -129,7 +140,9 @@ func Check(spec *proto.JobSpec) error {
 	case (spec.Attributes != nil) != (k.Name == SetAttributes):
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "a %s job needs attributes, and no other job takes any",
 			SetAttributes)
-	case k.Name == Remove && len(spec.Paths) != 1:
+	case (spec.Snapshot != nil) != k.Snapshot:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "snapshot jobs need a dataset snapshot, and no other job takes one")
+	case (k.Name == Remove || k.Snapshot) && len(spec.Paths) != 1:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "%d paths: want one", len(spec.Paths))
 	case !k.HasTarget && spec.Target != "":
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target, "this kind of job takes no target")

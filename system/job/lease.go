@@ -217,6 +217,11 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 	total.Repaired += counts.Repaired
 	e.plan(r.Planned)
 
+	if e.job.Spec.Snapshot != nil {
+		s.finishSnapshotStep(now, t, r)
+		return
+	}
+
 	if t.Action == proto.JobAction_JOB_LIST {
 		if r.Error != nil {
 			s.end(now, e, proto.JobState_JOB_FAILED, "its files could not be listed: "+reason)
@@ -262,6 +267,30 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 
 	for _, p := range r.Problems {
 		e.addProblem(p)
+	}
+	s.advance(now, e)
+}
+
+// finishSnapshotStep records a step of a job for a dataset snapshot. Such a job has only its
+// listing task, and fails as a whole.
+func (s *Scheduler) finishSnapshotStep(now time.Time, t *task, r *proto.ReportTaskRequest) {
+	e := t.owner
+	for _, p := range r.Problems {
+		e.addProblem(p)
+	}
+	if err := rpc.ErrorFromProto(r.Error); err != nil {
+		e.job.ErrorKind = uint32(dfs.KindOf(err))
+		s.end(now, e, proto.JobState_JOB_FAILED, err.Error())
+		return
+	}
+
+	total := e.job.Counts
+	expected := total.Found + r.Counts.GetFound()
+	s.addListed(t, r)
+	total.Found = max(expected, total.Done)
+	if r.End {
+		total.Found = total.Done
+		e.job.Snapshot = r.Snapshot
 	}
 	s.advance(now, e)
 }

@@ -17,6 +17,7 @@ const (
 	maxPoliciesBytes        = 128 << 10
 	maxDecommissioningBytes = 2 << 20
 	maxPositionBytes        = 64 << 10 // where a job's next listing starts
+	maxSnapshotCursorBytes  = 1 << 20  // replaces maxPositionBytes if there are no new tasks
 	maxFoundBytes           = 2 * listingBytes
 )
 
@@ -43,8 +44,14 @@ func CheckReport(r *proto.ReportTaskRequest) error {
 			len(r.Found), openTasks)
 	}
 
+	positionBytes := maxPositionBytes
+	if len(r.Found) == 0 && r.Next.GetAfter() == "" {
+		positionBytes = maxSnapshotCursorBytes
+	}
+
 	found := &proto.ReportTaskRequest{Found: r.Found}
 	return cmp.Or(
 		dfs.CheckSize("the list of new tasks", found.SizeVT(), maxFoundBytes),
-		dfs.CheckSize("the listing's position", r.Next.SizeVT(), maxPositionBytes))
+		dfs.CheckSize("the listing's position", r.Next.SizeVT(), positionBytes),
+		dfs.CheckSize("the dataset snapshot", r.Snapshot.SizeVT(), maxPositionBytes))
 }

@@ -250,6 +250,7 @@ func (s *Scheduler) find(job, id uint64) *task {
 // view returns a copy of the job that includes the progress of running tasks.
 func (e *entry) view() *proto.Job {
 	j := clone(e.job)
+	dropSnapshotCursor(j)
 	if j.Held {
 		j.State = proto.JobState_JOB_PAUSED
 		j.Reason = heldReason
@@ -266,6 +267,14 @@ func (e *entry) view() *proto.Job {
 		}
 	}
 	return j
+}
+
+// dropSnapshotCursor removes the cursor of a job for a dataset snapshot. It is large, and has a
+// part of the manifest, which only executors may see.
+func dropSnapshotCursor(j *proto.Job) {
+	if j.Spec.GetSnapshot() != nil {
+		j.Next = &proto.JobRange{}
+	}
 }
 
 // Get returns a copy of a job, or nil if it is unknown.

@@ -200,6 +200,7 @@ func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (
 	out := l.stores.Check(ctx)
 	out.Problems = append(out.Problems, m.backgroundProblems(ctx, l)...)
 	out.Problems = append(out.Problems, l.review.Problems(ctx)...)
+	out.Problems = append(out.Problems, l.validator.SnapshotProblems(ctx, l.jobs, out.HealthyMounts)...)
 	out.Problems = append(out.Problems, l.executor.RenameProblems()...)
 	out.Problems = append(out.Problems, l.blocks.LostFiles(ctx)...)
 	out.Problems = append(out.Problems, m.unmappableProblems()...)

@@ -130,6 +130,20 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 	return submitted, rpc.ToStatus(err)
 }
 
+// ListStoredSnapshots implements proto.JobsServer.
+func (s *jobsServer) ListStoredSnapshots(
+	ctx context.Context, r *proto.ListStoredSnapshotsRequest,
+) (*proto.ListStoredSnapshotsResponse, error) {
+	l, slot, err := s.admit(ctx, "list stored dataset snapshots", r.GetIdentity())
+	if err != nil {
+		return nil, err
+	}
+	defer slot.Release()
+
+	page, err := l.validator.StoredSnapshots(ctx, r)
+	return page, rpc.ToStatus(err)
+}
+
 // maySee reports whether the given user may view and control job j. Only the job's owner and the
 // superuser may, because a job's errors contain paths.
 func (m *Master) maySee(who *proto.Identity, j *proto.Job) bool {

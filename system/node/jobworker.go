@@ -8,12 +8,15 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
 // JobWorker is a process that runs job tasks but caches no data, which keeps copy traffic off the
@@ -62,11 +65,35 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (_ *JobWo
 		return nil, err
 	}
 
+	open := openForTask(c, newStoreOpener(h, drivers.Drivers{}, monitor.Metrics))
 	monitor.AddClient(c)
 	if err := monitor.Serve(cfg.Executor.HTTP, t, nil, nil); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	return &JobWorker{client: c, jobs: startExecutor(h, cfg.Executor, c, name, monitor.Log), monitor: monitor}, nil
+
+	jobs := startExecutor(h, cfg.Executor, c, name, open, monitor.Log)
+	return &JobWorker{client: c, jobs: jobs, monitor: monitor}, nil
+}
+
+type openStoreFunc = func(context.Context, dfs.MountID) (ufs.Store, func(), error)
+
+// openForTask returns an executor.Config.OpenStore that opens a store anew for each task.
+func openForTask(c *client.Client, stores *storeOpener) openStoreFunc {
+	return func(ctx context.Context, id dfs.MountID) (ufs.Store, func(), error) {
+		m, err := jobclient.For(c).Mount(ctx, id)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		store, err := stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
+		if err != nil {
+			return nil, nil, err
+		}
+		if m.ReadOnly {
+			store = ufs.ReadOnly(store)
+		}
+		return store, func() { _ = store.Close() }, nil
+	}
 }
 
 // Stop stops the job-worker. It is idempotent.
@@ -88,9 +115,9 @@ func ownClient(h host.Host, masters []string, name string) (*client.Client, erro
 }
 
 func startExecutor(
-	h host.Host, c config.Executor, own *client.Client, name string, log *slog.Logger,
+	h host.Host, c config.Executor, own *client.Client, name string, open openStoreFunc, log *slog.Logger,
 ) *executor.Executor {
 	return executor.Start(executor.Config{
-		Host: h, Client: own, Name: name, Tasks: c.Tasks, Files: c.Files, Logger: log,
+		Host: h, Client: own, Name: name, Tasks: c.Tasks, Files: c.Files, OpenStore: open, Logger: log,
 	})
 }

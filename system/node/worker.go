@@ -93,7 +93,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	server.Serve()
 	w.worker.Start()
 	if cfg.Executor.Tasks > 0 {
-		w.jobs = startExecutor(h, cfg.Executor, w.client, string(w.worker.ID()), log)
+		w.jobs = startExecutor(h, cfg.Executor, w.client, string(w.worker.ID()), w.worker.BorrowStore, log)
 	}
 	return w, nil
 }

@@ -177,7 +177,7 @@ func (x PendingFile_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PendingFile_State.Descriptor instead.
 func (PendingFile_State) EnumDescriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{2, 0}
+	return file_jobs_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type ControlJobRequest_Action int32
@@ -229,7 +229,359 @@ func (x ControlJobRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlJobRequest_Action.Descriptor instead.
 func (ControlJobRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{23, 0}
+	return file_jobs_proto_rawDescGZIP(), []int{28, 0}
+}
+
+type ListStoredSnapshotsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Identity      *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`   // the directory that has the repository
+	After         string                 `protobuf:"bytes,3,opt,name=after,proto3" json:"after,omitempty"` // the value of next in the previous response
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListStoredSnapshotsRequest) Reset() {
+	*x = ListStoredSnapshotsRequest{}
+	mi := &file_jobs_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStoredSnapshotsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStoredSnapshotsRequest) ProtoMessage() {}
+
+func (x *ListStoredSnapshotsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStoredSnapshotsRequest.ProtoReflect.Descriptor instead.
+func (*ListStoredSnapshotsRequest) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *ListStoredSnapshotsRequest) GetIdentity() *Identity {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *ListStoredSnapshotsRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ListStoredSnapshotsRequest) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+type ListStoredSnapshotsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshots     []*StoredSnapshot      `protobuf:"bytes,1,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	Next          string                 `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"` // empty after the last page
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListStoredSnapshotsResponse) Reset() {
+	*x = ListStoredSnapshotsResponse{}
+	mi := &file_jobs_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListStoredSnapshotsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListStoredSnapshotsResponse) ProtoMessage() {}
+
+func (x *ListStoredSnapshotsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListStoredSnapshotsResponse.ProtoReflect.Descriptor instead.
+func (*ListStoredSnapshotsResponse) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *ListStoredSnapshotsResponse) GetSnapshots() []*StoredSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *ListStoredSnapshotsResponse) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
+// StoredSnapshot is a descriptor in a repository.
+type StoredSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot      *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // without access and locations; its directory is the creator's
+	Damage        string                 `protobuf:"bytes,2,opt,name=damage,proto3" json:"damage,omitempty"`     // if not empty, snapshot has only its name and ID
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoredSnapshot) Reset() {
+	*x = StoredSnapshot{}
+	mi := &file_jobs_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoredSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoredSnapshot) ProtoMessage() {}
+
+func (x *StoredSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoredSnapshot.ProtoReflect.Descriptor instead.
+func (*StoredSnapshot) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *StoredSnapshot) GetSnapshot() *DatasetSnapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+func (x *StoredSnapshot) GetDamage() string {
+	if x != nil {
+		return x.Damage
+	}
+	return ""
+}
+
+// SnapshotSpec is the part of a JobSpec for a dataset snapshot of the job's only path.
+type SnapshotSpec struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Repository string                 `protobuf:"bytes,2,opt,name=repository,proto3" json:"repository,omitempty"` // create, import: the directory with the repository, if not the job's path
+	Copy       bool                   `protobuf:"varint,3,opt,name=copy,proto3" json:"copy,omitempty"`            // create: also copy the files there
+	Owner      string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`           // import
+	Group      string                 `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`           // create, import
+	Mode       *uint32                `protobuf:"varint,6,opt,name=mode,proto3,oneof" json:"mode,omitempty"`
+	Digest     []byte                 `protobuf:"bytes,7,opt,name=digest,proto3" json:"digest,omitempty"` // import, prune: selects among the stored snapshots with the name
+	// The leader sets the remaining fields.
+	Source        *SnapshotSource `protobuf:"bytes,8,opt,name=source,proto3" json:"source,omitempty"`        // without a root; for a removal, only the ID
+	Superuser     bool            `protobuf:"varint,9,opt,name=superuser,proto3" json:"superuser,omitempty"` // the job's owner is the superuser
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotSpec) Reset() {
+	*x = SnapshotSpec{}
+	mi := &file_jobs_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotSpec) ProtoMessage() {}
+
+func (x *SnapshotSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotSpec.ProtoReflect.Descriptor instead.
+func (*SnapshotSpec) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *SnapshotSpec) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SnapshotSpec) GetRepository() string {
+	if x != nil {
+		return x.Repository
+	}
+	return ""
+}
+
+func (x *SnapshotSpec) GetCopy() bool {
+	if x != nil {
+		return x.Copy
+	}
+	return false
+}
+
+func (x *SnapshotSpec) GetOwner() string {
+	if x != nil {
+		return x.Owner
+	}
+	return ""
+}
+
+func (x *SnapshotSpec) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *SnapshotSpec) GetMode() uint32 {
+	if x != nil && x.Mode != nil {
+		return *x.Mode
+	}
+	return 0
+}
+
+func (x *SnapshotSpec) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
+func (x *SnapshotSpec) GetSource() *SnapshotSource {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *SnapshotSpec) GetSuperuser() bool {
+	if x != nil {
+		return x.Superuser
+	}
+	return false
+}
+
+// SnapshotResult is the outcome of a job that has created or imported a dataset snapshot.
+type SnapshotResult struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Snapshot         *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	ManifestBytes    int64                  `protobuf:"varint,2,opt,name=manifest_bytes,json=manifestBytes,proto3" json:"manifest_bytes,omitempty"`            // 0 for an import
+	NewManifestBytes int64                  `protobuf:"varint,3,opt,name=new_manifest_bytes,json=newManifestBytes,proto3" json:"new_manifest_bytes,omitempty"` // in chunks that the repository lacked
+	CopiedBytes      int64                  `protobuf:"varint,4,opt,name=copied_bytes,json=copiedBytes,proto3" json:"copied_bytes,omitempty"`
+	Skipped          int64                  `protobuf:"varint,5,opt,name=skipped,proto3" json:"skipped,omitempty"` // entries that were left out with a warning
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SnapshotResult) Reset() {
+	*x = SnapshotResult{}
+	mi := &file_jobs_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotResult) ProtoMessage() {}
+
+func (x *SnapshotResult) ProtoReflect() protoreflect.Message {
+	mi := &file_jobs_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotResult.ProtoReflect.Descriptor instead.
+func (*SnapshotResult) Descriptor() ([]byte, []int) {
+	return file_jobs_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *SnapshotResult) GetSnapshot() *DatasetSnapshot {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+func (x *SnapshotResult) GetManifestBytes() int64 {
+	if x != nil {
+		return x.ManifestBytes
+	}
+	return 0
+}
+
+func (x *SnapshotResult) GetNewManifestBytes() int64 {
+	if x != nil {
+		return x.NewManifestBytes
+	}
+	return 0
+}
+
+func (x *SnapshotResult) GetCopiedBytes() int64 {
+	if x != nil {
+		return x.CopiedBytes
+	}
+	return 0
+}
+
+func (x *SnapshotResult) GetSkipped() int64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return 0
 }
 
 type PersistStatusRequest struct {
@@ -243,7 +595,7 @@ type PersistStatusRequest struct {
 
 func (x *PersistStatusRequest) Reset() {
 	*x = PersistStatusRequest{}
-	mi := &file_jobs_proto_msgTypes[0]
+	mi := &file_jobs_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -255,7 +607,7 @@ func (x *PersistStatusRequest) String() string {
 func (*PersistStatusRequest) ProtoMessage() {}
 
 func (x *PersistStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[0]
+	mi := &file_jobs_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -268,7 +620,7 @@ func (x *PersistStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistStatusRequest.ProtoReflect.Descriptor instead.
 func (*PersistStatusRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{0}
+	return file_jobs_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PersistStatusRequest) GetIdentity() *Identity {
@@ -302,7 +654,7 @@ type PersistStatusResponse struct {
 
 func (x *PersistStatusResponse) Reset() {
 	*x = PersistStatusResponse{}
-	mi := &file_jobs_proto_msgTypes[1]
+	mi := &file_jobs_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -314,7 +666,7 @@ func (x *PersistStatusResponse) String() string {
 func (*PersistStatusResponse) ProtoMessage() {}
 
 func (x *PersistStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[1]
+	mi := &file_jobs_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -327,7 +679,7 @@ func (x *PersistStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistStatusResponse.ProtoReflect.Descriptor instead.
 func (*PersistStatusResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{1}
+	return file_jobs_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PersistStatusResponse) GetFiles() []*PendingFile {
@@ -358,7 +710,7 @@ type PendingFile struct {
 
 func (x *PendingFile) Reset() {
 	*x = PendingFile{}
-	mi := &file_jobs_proto_msgTypes[2]
+	mi := &file_jobs_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -370,7 +722,7 @@ func (x *PendingFile) String() string {
 func (*PendingFile) ProtoMessage() {}
 
 func (x *PendingFile) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[2]
+	mi := &file_jobs_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -383,7 +735,7 @@ func (x *PendingFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PendingFile.ProtoReflect.Descriptor instead.
 func (*PendingFile) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{2}
+	return file_jobs_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PendingFile) GetPath() string {
@@ -433,7 +785,7 @@ type DropMisplacedRequest struct {
 
 func (x *DropMisplacedRequest) Reset() {
 	*x = DropMisplacedRequest{}
-	mi := &file_jobs_proto_msgTypes[3]
+	mi := &file_jobs_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -445,7 +797,7 @@ func (x *DropMisplacedRequest) String() string {
 func (*DropMisplacedRequest) ProtoMessage() {}
 
 func (x *DropMisplacedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[3]
+	mi := &file_jobs_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -458,7 +810,7 @@ func (x *DropMisplacedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMisplacedRequest.ProtoReflect.Descriptor instead.
 func (*DropMisplacedRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{3}
+	return file_jobs_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DropMisplacedRequest) GetIdentity() *Identity {
@@ -494,7 +846,7 @@ type DropMisplacedResponse struct {
 
 func (x *DropMisplacedResponse) Reset() {
 	*x = DropMisplacedResponse{}
-	mi := &file_jobs_proto_msgTypes[4]
+	mi := &file_jobs_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -506,7 +858,7 @@ func (x *DropMisplacedResponse) String() string {
 func (*DropMisplacedResponse) ProtoMessage() {}
 
 func (x *DropMisplacedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[4]
+	mi := &file_jobs_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -519,7 +871,7 @@ func (x *DropMisplacedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropMisplacedResponse.ProtoReflect.Descriptor instead.
 func (*DropMisplacedResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{4}
+	return file_jobs_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DropMisplacedResponse) GetSettled() bool {
@@ -561,7 +913,7 @@ type DecommissioningWorker struct {
 
 func (x *DecommissioningWorker) Reset() {
 	*x = DecommissioningWorker{}
-	mi := &file_jobs_proto_msgTypes[5]
+	mi := &file_jobs_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -573,7 +925,7 @@ func (x *DecommissioningWorker) String() string {
 func (*DecommissioningWorker) ProtoMessage() {}
 
 func (x *DecommissioningWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[5]
+	mi := &file_jobs_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -586,7 +938,7 @@ func (x *DecommissioningWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissioningWorker.ProtoReflect.Descriptor instead.
 func (*DecommissioningWorker) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{5}
+	return file_jobs_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DecommissioningWorker) GetId() string {
@@ -655,7 +1007,7 @@ type DecommissioningWorkers struct {
 
 func (x *DecommissioningWorkers) Reset() {
 	*x = DecommissioningWorkers{}
-	mi := &file_jobs_proto_msgTypes[6]
+	mi := &file_jobs_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -667,7 +1019,7 @@ func (x *DecommissioningWorkers) String() string {
 func (*DecommissioningWorkers) ProtoMessage() {}
 
 func (x *DecommissioningWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[6]
+	mi := &file_jobs_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -680,7 +1032,7 @@ func (x *DecommissioningWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissioningWorkers.ProtoReflect.Descriptor instead.
 func (*DecommissioningWorkers) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{6}
+	return file_jobs_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DecommissioningWorkers) GetWorkers() []*DecommissioningWorker {
@@ -701,7 +1053,7 @@ type DecommissionRequest struct {
 
 func (x *DecommissionRequest) Reset() {
 	*x = DecommissionRequest{}
-	mi := &file_jobs_proto_msgTypes[7]
+	mi := &file_jobs_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -713,7 +1065,7 @@ func (x *DecommissionRequest) String() string {
 func (*DecommissionRequest) ProtoMessage() {}
 
 func (x *DecommissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[7]
+	mi := &file_jobs_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -726,7 +1078,7 @@ func (x *DecommissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionRequest.ProtoReflect.Descriptor instead.
 func (*DecommissionRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{7}
+	return file_jobs_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *DecommissionRequest) GetIdentity() *Identity {
@@ -759,7 +1111,7 @@ type DecommissionResponse struct {
 
 func (x *DecommissionResponse) Reset() {
 	*x = DecommissionResponse{}
-	mi := &file_jobs_proto_msgTypes[8]
+	mi := &file_jobs_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +1123,7 @@ func (x *DecommissionResponse) String() string {
 func (*DecommissionResponse) ProtoMessage() {}
 
 func (x *DecommissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[8]
+	mi := &file_jobs_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +1136,7 @@ func (x *DecommissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionResponse.ProtoReflect.Descriptor instead.
 func (*DecommissionResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{8}
+	return file_jobs_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *DecommissionResponse) GetWorkers() []*DecommissioningWorker {
@@ -825,7 +1177,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_jobs_proto_msgTypes[9]
+	mi := &file_jobs_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +1189,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[9]
+	mi := &file_jobs_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +1202,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{9}
+	return file_jobs_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Policy) GetName() string {
@@ -990,7 +1342,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1002,7 +1354,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1015,7 +1367,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{10}
+	return file_jobs_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PolicySet) GetPolicies() []*Policy {
@@ -1081,7 +1433,7 @@ type PoliciesRequest struct {
 
 func (x *PoliciesRequest) Reset() {
 	*x = PoliciesRequest{}
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1445,7 @@ func (x *PoliciesRequest) String() string {
 func (*PoliciesRequest) ProtoMessage() {}
 
 func (x *PoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1458,7 @@ func (x *PoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesRequest.ProtoReflect.Descriptor instead.
 func (*PoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{11}
+	return file_jobs_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PoliciesRequest) GetIdentity() *Identity {
@@ -1153,7 +1505,7 @@ type PoliciesResponse struct {
 
 func (x *PoliciesResponse) Reset() {
 	*x = PoliciesResponse{}
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1165,7 +1517,7 @@ func (x *PoliciesResponse) String() string {
 func (*PoliciesResponse) ProtoMessage() {}
 
 func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1178,7 +1530,7 @@ func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesResponse.ProtoReflect.Descriptor instead.
 func (*PoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{12}
+	return file_jobs_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PoliciesResponse) GetSet() *PolicySet {
@@ -1213,14 +1565,15 @@ type JobSpec struct {
 	Attributes     *SetAttribute `protobuf:"bytes,18,opt,name=attributes,proto3" json:"attributes,omitempty"` // setattr: the changes; its path is ignored
 	// policy: files that have not changed since this time, in Unix nanoseconds, were dealt with by an
 	// earlier run. It is 0 if all files must be examined.
-	Since         int64 `protobuf:"varint,19,opt,name=since,proto3" json:"since,omitempty"`
+	Since         int64         `protobuf:"varint,19,opt,name=since,proto3" json:"since,omitempty"`
+	Snapshot      *SnapshotSpec `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobSpec) Reset() {
 	*x = JobSpec{}
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1232,7 +1585,7 @@ func (x *JobSpec) String() string {
 func (*JobSpec) ProtoMessage() {}
 
 func (x *JobSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1245,7 +1598,7 @@ func (x *JobSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSpec.ProtoReflect.Descriptor instead.
 func (*JobSpec) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{13}
+	return file_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobSpec) GetKind() string {
@@ -1381,6 +1734,13 @@ func (x *JobSpec) GetSince() int64 {
 	return 0
 }
 
+func (x *JobSpec) GetSnapshot() *SnapshotSpec {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
 // JobRoot is one of a job's paths, as validated by the master.
 type JobRoot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1393,7 +1753,7 @@ type JobRoot struct {
 
 func (x *JobRoot) Reset() {
 	*x = JobRoot{}
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1765,7 @@ func (x *JobRoot) String() string {
 func (*JobRoot) ProtoMessage() {}
 
 func (x *JobRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1778,7 @@ func (x *JobRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRoot.ProtoReflect.Descriptor instead.
 func (*JobRoot) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{14}
+	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobRoot) GetPath() string {
@@ -1461,7 +1821,7 @@ type JobCounts struct {
 
 func (x *JobCounts) Reset() {
 	*x = JobCounts{}
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1473,7 +1833,7 @@ func (x *JobCounts) String() string {
 func (*JobCounts) ProtoMessage() {}
 
 func (x *JobCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1486,7 +1846,7 @@ func (x *JobCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCounts.ProtoReflect.Descriptor instead.
 func (*JobCounts) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{15}
+	return file_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobCounts) GetFound() int64 {
@@ -1575,7 +1935,7 @@ type JobRange struct {
 
 func (x *JobRange) Reset() {
 	*x = JobRange{}
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1947,7 @@ func (x *JobRange) String() string {
 func (*JobRange) ProtoMessage() {}
 
 func (x *JobRange) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1960,7 @@ func (x *JobRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRange.ProtoReflect.Descriptor instead.
 func (*JobRange) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{16}
+	return file_jobs_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *JobRange) GetRoot() uint32 {
@@ -1651,18 +2011,20 @@ type Job struct {
 	LastTask  uint64                 `protobuf:"varint,15,opt,name=last_task,json=lastTask,proto3" json:"last_task,omitempty"`
 	Finishing bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // the JOB_FINISH or JOB_PRUNE task has been created
 	// The number of unfinished tasks. This field and running are set only in responses.
-	Tasks         int32    `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`
-	Running       int32    `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
-	Planned       []string `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
-	LastRetry     string   `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
-	Held          bool     `protobuf:"varint,21,opt,name=held,proto3" json:"held,omitempty"`                           // see HeldOrder; responses show such a job as paused
+	Tasks         int32           `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	Running       int32           `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
+	Planned       []string        `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
+	LastRetry     string          `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
+	Held          bool            `protobuf:"varint,21,opt,name=held,proto3" json:"held,omitempty"`                           // see HeldOrder; responses show such a job as paused
+	Snapshot      *SnapshotResult `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	ErrorKind     uint32          `protobuf:"varint,31,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"` // the dfs.Kind of the error that ended a job for a dataset snapshot
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1674,7 +2036,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1687,7 +2049,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{17}
+	return file_jobs_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Job) GetId() uint64 {
@@ -1837,6 +2199,20 @@ func (x *Job) GetHeld() bool {
 	return false
 }
 
+func (x *Job) GetSnapshot() *SnapshotResult {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
+func (x *Job) GetErrorKind() uint32 {
+	if x != nil {
+		return x.ErrorKind
+	}
+	return 0
+}
+
 // JobTask is a bounded, idempotent part of a job.
 type JobTask struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1856,7 +2232,7 @@ type JobTask struct {
 
 func (x *JobTask) Reset() {
 	*x = JobTask{}
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1868,7 +2244,7 @@ func (x *JobTask) String() string {
 func (*JobTask) ProtoMessage() {}
 
 func (x *JobTask) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1881,7 +2257,7 @@ func (x *JobTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobTask.ProtoReflect.Descriptor instead.
 func (*JobTask) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18}
+	return file_jobs_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *JobTask) GetJob() uint64 {
@@ -1965,7 +2341,7 @@ type SubmitJobRequest struct {
 
 func (x *SubmitJobRequest) Reset() {
 	*x = SubmitJobRequest{}
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2353,7 @@ func (x *SubmitJobRequest) String() string {
 func (*SubmitJobRequest) ProtoMessage() {}
 
 func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2366,7 @@ func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitJobRequest.ProtoReflect.Descriptor instead.
 func (*SubmitJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{19}
+	return file_jobs_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SubmitJobRequest) GetSpec() *JobSpec {
@@ -2026,7 +2402,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2038,7 +2414,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2051,7 +2427,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{20}
+	return file_jobs_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListJobsRequest) GetIdentity() *Identity {
@@ -2092,7 +2468,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2104,7 +2480,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2117,7 +2493,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{21}
+	return file_jobs_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -2144,7 +2520,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2156,7 +2532,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2169,7 +2545,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{22}
+	return file_jobs_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *GetJobRequest) GetIdentity() *Identity {
@@ -2197,7 +2573,7 @@ type ControlJobRequest struct {
 
 func (x *ControlJobRequest) Reset() {
 	*x = ControlJobRequest{}
-	mi := &file_jobs_proto_msgTypes[23]
+	mi := &file_jobs_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2209,7 +2585,7 @@ func (x *ControlJobRequest) String() string {
 func (*ControlJobRequest) ProtoMessage() {}
 
 func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[23]
+	mi := &file_jobs_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2222,7 +2598,7 @@ func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlJobRequest.ProtoReflect.Descriptor instead.
 func (*ControlJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{23}
+	return file_jobs_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ControlJobRequest) GetIdentity() *Identity {
@@ -2256,7 +2632,7 @@ type LeaseTaskRequest struct {
 
 func (x *LeaseTaskRequest) Reset() {
 	*x = LeaseTaskRequest{}
-	mi := &file_jobs_proto_msgTypes[24]
+	mi := &file_jobs_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2268,7 +2644,7 @@ func (x *LeaseTaskRequest) String() string {
 func (*LeaseTaskRequest) ProtoMessage() {}
 
 func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[24]
+	mi := &file_jobs_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2281,7 +2657,7 @@ func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskRequest.ProtoReflect.Descriptor instead.
 func (*LeaseTaskRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{24}
+	return file_jobs_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaseTaskRequest) GetExecutor() string {
@@ -2311,7 +2687,7 @@ type LeaseTaskResponse struct {
 
 func (x *LeaseTaskResponse) Reset() {
 	*x = LeaseTaskResponse{}
-	mi := &file_jobs_proto_msgTypes[25]
+	mi := &file_jobs_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2323,7 +2699,7 @@ func (x *LeaseTaskResponse) String() string {
 func (*LeaseTaskResponse) ProtoMessage() {}
 
 func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[25]
+	mi := &file_jobs_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2336,7 +2712,7 @@ func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskResponse.ProtoReflect.Descriptor instead.
 func (*LeaseTaskResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{25}
+	return file_jobs_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LeaseTaskResponse) GetTask() *JobTask {
@@ -2393,14 +2769,15 @@ type ReportTaskRequest struct {
 	End     bool       `protobuf:"varint,12,opt,name=end,proto3" json:"end,omitempty"`        // the walk is complete
 	Planned []string   `protobuf:"bytes,13,rep,name=planned,proto3" json:"planned,omitempty"` // the first actions of a dry run
 	// The fraction of the job's rate limits that the executor is applying, in millionths.
-	Quota         uint32 `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`
+	Quota         uint32          `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`
+	Snapshot      *SnapshotResult `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // with end
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportTaskRequest) Reset() {
 	*x = ReportTaskRequest{}
-	mi := &file_jobs_proto_msgTypes[26]
+	mi := &file_jobs_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2412,7 +2789,7 @@ func (x *ReportTaskRequest) String() string {
 func (*ReportTaskRequest) ProtoMessage() {}
 
 func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[26]
+	mi := &file_jobs_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2425,7 +2802,7 @@ func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReportTaskRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{26}
+	return file_jobs_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReportTaskRequest) GetExecutor() string {
@@ -2526,6 +2903,13 @@ func (x *ReportTaskRequest) GetQuota() uint32 {
 	return 0
 }
 
+func (x *ReportTaskRequest) GetSnapshot() *SnapshotResult {
+	if x != nil {
+		return x.Snapshot
+	}
+	return nil
+}
+
 type ReportTaskResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revoked       bool                   `protobuf:"varint,1,opt,name=revoked,proto3" json:"revoked,omitempty"` // the executor must abandon the task
@@ -2536,7 +2920,7 @@ type ReportTaskResponse struct {
 
 func (x *ReportTaskResponse) Reset() {
 	*x = ReportTaskResponse{}
-	mi := &file_jobs_proto_msgTypes[27]
+	mi := &file_jobs_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2548,7 +2932,7 @@ func (x *ReportTaskResponse) String() string {
 func (*ReportTaskResponse) ProtoMessage() {}
 
 func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[27]
+	mi := &file_jobs_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2561,7 +2945,7 @@ func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskResponse.ProtoReflect.Descriptor instead.
 func (*ReportTaskResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{27}
+	return file_jobs_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ReportTaskResponse) GetRevoked() bool {
@@ -2584,7 +2968,36 @@ const file_jobs_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
 	"jobs.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\x1a\x0emetadata.proto\"p\n" +
+	"forebay.v1\x1a\fcommon.proto\x1a\x0emanifest.proto\x1a\x0emetadata.proto\"x\n" +
+	"\x1aListStoredSnapshotsRequest\x120\n" +
+	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\tR\x05after\"k\n" +
+	"\x1bListStoredSnapshotsResponse\x128\n" +
+	"\tsnapshots\x18\x01 \x03(\v2\x1a.forebay.v1.StoredSnapshotR\tsnapshots\x12\x12\n" +
+	"\x04next\x18\x02 \x01(\tR\x04next\"a\n" +
+	"\x0eStoredSnapshot\x127\n" +
+	"\bsnapshot\x18\x01 \x01(\v2\x1b.forebay.v1.DatasetSnapshotR\bsnapshot\x12\x16\n" +
+	"\x06damage\x18\x02 \x01(\tR\x06damage\"\x8e\x02\n" +
+	"\fSnapshotSpec\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
+	"\n" +
+	"repository\x18\x02 \x01(\tR\n" +
+	"repository\x12\x12\n" +
+	"\x04copy\x18\x03 \x01(\bR\x04copy\x12\x14\n" +
+	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x14\n" +
+	"\x05group\x18\x05 \x01(\tR\x05group\x12\x17\n" +
+	"\x04mode\x18\x06 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x16\n" +
+	"\x06digest\x18\a \x01(\fR\x06digest\x122\n" +
+	"\x06source\x18\b \x01(\v2\x1a.forebay.v1.SnapshotSourceR\x06source\x12\x1c\n" +
+	"\tsuperuser\x18\t \x01(\bR\tsuperuserB\a\n" +
+	"\x05_mode\"\xdb\x01\n" +
+	"\x0eSnapshotResult\x127\n" +
+	"\bsnapshot\x18\x01 \x01(\v2\x1b.forebay.v1.DatasetSnapshotR\bsnapshot\x12%\n" +
+	"\x0emanifest_bytes\x18\x02 \x01(\x03R\rmanifestBytes\x12,\n" +
+	"\x12new_manifest_bytes\x18\x03 \x01(\x03R\x10newManifestBytes\x12!\n" +
+	"\fcopied_bytes\x18\x04 \x01(\x03R\vcopiedBytes\x12\x18\n" +
+	"\askipped\x18\x05 \x01(\x03R\askipped\"p\n" +
 	"\x14PersistStatusRequest\x120\n" +
 	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x12\n" +
@@ -2669,7 +3082,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06remove\x18\x04 \x01(\tR\x06remove\x12\x10\n" +
 	"\x03run\x18\x05 \x01(\bR\x03run\";\n" +
 	"\x10PoliciesResponse\x12'\n" +
-	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\x9e\x04\n" +
+	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\xd4\x04\n" +
 	"\aJobSpec\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\tR\x05paths\x12\x16\n" +
@@ -2692,7 +3105,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x12 \x01(\v2\x18.forebay.v1.SetAttributeR\n" +
 	"attributes\x12\x14\n" +
-	"\x05since\x18\x13 \x01(\x03R\x05since\"T\n" +
+	"\x05since\x18\x13 \x01(\x03R\x05since\x124\n" +
+	"\bsnapshot\x18\x1e \x01(\v2\x18.forebay.v1.SnapshotSpecR\bsnapshot\"T\n" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1b\n" +
@@ -2714,7 +3128,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\tR\x04last\x12\x16\n" +
-	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\x84\x05\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xdb\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.forebay.v1.JobSpecR\x04spec\x12)\n" +
@@ -2738,7 +3152,10 @@ const file_jobs_proto_rawDesc = "" +
 	"\aplanned\x18\x13 \x03(\tR\aplanned\x12\x1d\n" +
 	"\n" +
 	"last_retry\x18\x14 \x01(\tR\tlastRetry\x12\x12\n" +
-	"\x04held\x18\x15 \x01(\bR\x04held\"\x96\x02\n" +
+	"\x04held\x18\x15 \x01(\bR\x04held\x126\n" +
+	"\bsnapshot\x18\x1e \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\x12\x1d\n" +
+	"\n" +
+	"error_kind\x18\x1f \x01(\rR\terrorKind\"\x96\x02\n" +
 	"\aJobTask\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x04R\x02id\x12-\n" +
@@ -2785,7 +3202,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\v2\x0f.forebay.v1.JobR\x03job\x12\x19\n" +
 	"\blease_ns\x18\x03 \x01(\x03R\aleaseNs\x12.\n" +
 	"\bpolicies\x18\x04 \x03(\v2\x12.forebay.v1.PolicyR\bpolicies\x12\x14\n" +
-	"\x05quota\x18\x05 \x01(\rR\x05quota\"\xb6\x03\n" +
+	"\x05quota\x18\x05 \x01(\rR\x05quota\"\xee\x03\n" +
 	"\x11ReportTaskRequest\x12\x1a\n" +
 	"\bexecutor\x18\x01 \x01(\tR\bexecutor\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x12\n" +
@@ -2801,7 +3218,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x04next\x18\v \x01(\v2\x14.forebay.v1.JobRangeR\x04next\x12\x10\n" +
 	"\x03end\x18\f \x01(\bR\x03end\x12\x18\n" +
 	"\aplanned\x18\r \x03(\tR\aplanned\x12\x14\n" +
-	"\x05quota\x18\x0e \x01(\rR\x05quota\"D\n" +
+	"\x05quota\x18\x0e \x01(\rR\x05quota\x126\n" +
+	"\bsnapshot\x18\x0f \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\"D\n" +
 	"\x12ReportTaskResponse\x12\x18\n" +
 	"\arevoked\x18\x01 \x01(\bR\arevoked\x12\x14\n" +
 	"\x05quota\x18\x02 \x01(\rR\x05quota*k\n" +
@@ -2820,7 +3238,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\bJOB_LIST\x10\x01\x12\x0e\n" +
 	"\n" +
 	"JOB_FINISH\x10\x02\x12\r\n" +
-	"\tJOB_PRUNE\x10\x032\xc5\x05\n" +
+	"\tJOB_PRUNE\x10\x032\xad\x06\n" +
 	"\x04Jobs\x127\n" +
 	"\x06Submit\x12\x1c.forebay.v1.SubmitJobRequest\x1a\x0f.forebay.v1.Job\x12A\n" +
 	"\x04List\x12\x1b.forebay.v1.ListJobsRequest\x1a\x1c.forebay.v1.ListJobsResponse\x121\n" +
@@ -2831,7 +3249,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\bPolicies\x12\x1b.forebay.v1.PoliciesRequest\x1a\x1c.forebay.v1.PoliciesResponse\x12Q\n" +
 	"\fDecommission\x12\x1f.forebay.v1.DecommissionRequest\x1a .forebay.v1.DecommissionResponse\x12T\n" +
 	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x12T\n" +
-	"\rDropMisplaced\x12 .forebay.v1.DropMisplacedRequest\x1a!.forebay.v1.DropMisplacedResponseB=\n" +
+	"\rDropMisplaced\x12 .forebay.v1.DropMisplacedRequest\x1a!.forebay.v1.DropMisplacedResponse\x12f\n" +
+	"\x13ListStoredSnapshots\x12&.forebay.v1.ListStoredSnapshotsRequest\x1a'.forebay.v1.ListStoredSnapshotsResponseB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -2847,106 +3266,123 @@ func file_jobs_proto_rawDescGZIP() []byte {
 }
 
 var file_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_jobs_proto_goTypes = []any{
-	(JobState)(0),                  // 0: forebay.v1.JobState
-	(JobAction)(0),                 // 1: forebay.v1.JobAction
-	(PendingFile_State)(0),         // 2: forebay.v1.PendingFile.State
-	(ControlJobRequest_Action)(0),  // 3: forebay.v1.ControlJobRequest.Action
-	(*PersistStatusRequest)(nil),   // 4: forebay.v1.PersistStatusRequest
-	(*PersistStatusResponse)(nil),  // 5: forebay.v1.PersistStatusResponse
-	(*PendingFile)(nil),            // 6: forebay.v1.PendingFile
-	(*DropMisplacedRequest)(nil),   // 7: forebay.v1.DropMisplacedRequest
-	(*DropMisplacedResponse)(nil),  // 8: forebay.v1.DropMisplacedResponse
-	(*DecommissioningWorker)(nil),  // 9: forebay.v1.DecommissioningWorker
-	(*DecommissioningWorkers)(nil), // 10: forebay.v1.DecommissioningWorkers
-	(*DecommissionRequest)(nil),    // 11: forebay.v1.DecommissionRequest
-	(*DecommissionResponse)(nil),   // 12: forebay.v1.DecommissionResponse
-	(*Policy)(nil),                 // 13: forebay.v1.Policy
-	(*PolicySet)(nil),              // 14: forebay.v1.PolicySet
-	(*PoliciesRequest)(nil),        // 15: forebay.v1.PoliciesRequest
-	(*PoliciesResponse)(nil),       // 16: forebay.v1.PoliciesResponse
-	(*JobSpec)(nil),                // 17: forebay.v1.JobSpec
-	(*JobRoot)(nil),                // 18: forebay.v1.JobRoot
-	(*JobCounts)(nil),              // 19: forebay.v1.JobCounts
-	(*JobRange)(nil),               // 20: forebay.v1.JobRange
-	(*Job)(nil),                    // 21: forebay.v1.Job
-	(*JobTask)(nil),                // 22: forebay.v1.JobTask
-	(*SubmitJobRequest)(nil),       // 23: forebay.v1.SubmitJobRequest
-	(*ListJobsRequest)(nil),        // 24: forebay.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),       // 25: forebay.v1.ListJobsResponse
-	(*GetJobRequest)(nil),          // 26: forebay.v1.GetJobRequest
-	(*ControlJobRequest)(nil),      // 27: forebay.v1.ControlJobRequest
-	(*LeaseTaskRequest)(nil),       // 28: forebay.v1.LeaseTaskRequest
-	(*LeaseTaskResponse)(nil),      // 29: forebay.v1.LeaseTaskResponse
-	(*ReportTaskRequest)(nil),      // 30: forebay.v1.ReportTaskRequest
-	(*ReportTaskResponse)(nil),     // 31: forebay.v1.ReportTaskResponse
-	(*Identity)(nil),               // 32: forebay.v1.Identity
-	(*SetAttribute)(nil),           // 33: forebay.v1.SetAttribute
-	(*Error)(nil),                  // 34: forebay.v1.Error
+	(JobState)(0),                       // 0: forebay.v1.JobState
+	(JobAction)(0),                      // 1: forebay.v1.JobAction
+	(PendingFile_State)(0),              // 2: forebay.v1.PendingFile.State
+	(ControlJobRequest_Action)(0),       // 3: forebay.v1.ControlJobRequest.Action
+	(*ListStoredSnapshotsRequest)(nil),  // 4: forebay.v1.ListStoredSnapshotsRequest
+	(*ListStoredSnapshotsResponse)(nil), // 5: forebay.v1.ListStoredSnapshotsResponse
+	(*StoredSnapshot)(nil),              // 6: forebay.v1.StoredSnapshot
+	(*SnapshotSpec)(nil),                // 7: forebay.v1.SnapshotSpec
+	(*SnapshotResult)(nil),              // 8: forebay.v1.SnapshotResult
+	(*PersistStatusRequest)(nil),        // 9: forebay.v1.PersistStatusRequest
+	(*PersistStatusResponse)(nil),       // 10: forebay.v1.PersistStatusResponse
+	(*PendingFile)(nil),                 // 11: forebay.v1.PendingFile
+	(*DropMisplacedRequest)(nil),        // 12: forebay.v1.DropMisplacedRequest
+	(*DropMisplacedResponse)(nil),       // 13: forebay.v1.DropMisplacedResponse
+	(*DecommissioningWorker)(nil),       // 14: forebay.v1.DecommissioningWorker
+	(*DecommissioningWorkers)(nil),      // 15: forebay.v1.DecommissioningWorkers
+	(*DecommissionRequest)(nil),         // 16: forebay.v1.DecommissionRequest
+	(*DecommissionResponse)(nil),        // 17: forebay.v1.DecommissionResponse
+	(*Policy)(nil),                      // 18: forebay.v1.Policy
+	(*PolicySet)(nil),                   // 19: forebay.v1.PolicySet
+	(*PoliciesRequest)(nil),             // 20: forebay.v1.PoliciesRequest
+	(*PoliciesResponse)(nil),            // 21: forebay.v1.PoliciesResponse
+	(*JobSpec)(nil),                     // 22: forebay.v1.JobSpec
+	(*JobRoot)(nil),                     // 23: forebay.v1.JobRoot
+	(*JobCounts)(nil),                   // 24: forebay.v1.JobCounts
+	(*JobRange)(nil),                    // 25: forebay.v1.JobRange
+	(*Job)(nil),                         // 26: forebay.v1.Job
+	(*JobTask)(nil),                     // 27: forebay.v1.JobTask
+	(*SubmitJobRequest)(nil),            // 28: forebay.v1.SubmitJobRequest
+	(*ListJobsRequest)(nil),             // 29: forebay.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),            // 30: forebay.v1.ListJobsResponse
+	(*GetJobRequest)(nil),               // 31: forebay.v1.GetJobRequest
+	(*ControlJobRequest)(nil),           // 32: forebay.v1.ControlJobRequest
+	(*LeaseTaskRequest)(nil),            // 33: forebay.v1.LeaseTaskRequest
+	(*LeaseTaskResponse)(nil),           // 34: forebay.v1.LeaseTaskResponse
+	(*ReportTaskRequest)(nil),           // 35: forebay.v1.ReportTaskRequest
+	(*ReportTaskResponse)(nil),          // 36: forebay.v1.ReportTaskResponse
+	(*Identity)(nil),                    // 37: forebay.v1.Identity
+	(*DatasetSnapshot)(nil),             // 38: forebay.v1.DatasetSnapshot
+	(*SnapshotSource)(nil),              // 39: forebay.v1.SnapshotSource
+	(*SetAttribute)(nil),                // 40: forebay.v1.SetAttribute
+	(*Error)(nil),                       // 41: forebay.v1.Error
 }
 var file_jobs_proto_depIdxs = []int32{
-	32, // 0: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
-	6,  // 1: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
-	2,  // 2: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
-	32, // 3: forebay.v1.DropMisplacedRequest.identity:type_name -> forebay.v1.Identity
-	9,  // 4: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
-	32, // 5: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
-	9,  // 6: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
-	13, // 7: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
-	32, // 8: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
-	32, // 9: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
-	13, // 10: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
-	14, // 11: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
-	33, // 12: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
-	17, // 13: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
-	18, // 14: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
-	32, // 15: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
-	0,  // 16: forebay.v1.Job.state:type_name -> forebay.v1.JobState
-	19, // 17: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
-	20, // 18: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
-	1,  // 19: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
-	20, // 20: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
-	17, // 21: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
-	32, // 22: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
-	32, // 23: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
-	21, // 24: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
-	32, // 25: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
-	32, // 26: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
-	3,  // 27: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
-	22, // 28: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
-	21, // 29: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
-	13, // 30: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
-	19, // 31: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
-	34, // 32: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
-	22, // 33: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
-	20, // 34: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
-	20, // 35: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
-	23, // 36: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
-	24, // 37: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
-	26, // 38: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
-	27, // 39: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
-	28, // 40: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
-	30, // 41: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
-	15, // 42: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
-	11, // 43: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
-	4,  // 44: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
-	7,  // 45: forebay.v1.Jobs.DropMisplaced:input_type -> forebay.v1.DropMisplacedRequest
-	21, // 46: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
-	25, // 47: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
-	21, // 48: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
-	21, // 49: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
-	29, // 50: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
-	31, // 51: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
-	16, // 52: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
-	12, // 53: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
-	5,  // 54: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
-	8,  // 55: forebay.v1.Jobs.DropMisplaced:output_type -> forebay.v1.DropMisplacedResponse
-	46, // [46:56] is the sub-list for method output_type
-	36, // [36:46] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	37, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
+	6,  // 1: forebay.v1.ListStoredSnapshotsResponse.snapshots:type_name -> forebay.v1.StoredSnapshot
+	38, // 2: forebay.v1.StoredSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	39, // 3: forebay.v1.SnapshotSpec.source:type_name -> forebay.v1.SnapshotSource
+	38, // 4: forebay.v1.SnapshotResult.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	37, // 5: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
+	11, // 6: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
+	2,  // 7: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
+	37, // 8: forebay.v1.DropMisplacedRequest.identity:type_name -> forebay.v1.Identity
+	14, // 9: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
+	37, // 10: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
+	14, // 11: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
+	18, // 12: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
+	37, // 13: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
+	37, // 14: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
+	18, // 15: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
+	19, // 16: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
+	40, // 17: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
+	7,  // 18: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
+	22, // 19: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
+	23, // 20: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
+	37, // 21: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
+	0,  // 22: forebay.v1.Job.state:type_name -> forebay.v1.JobState
+	24, // 23: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
+	25, // 24: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
+	8,  // 25: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
+	1,  // 26: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
+	25, // 27: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
+	22, // 28: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
+	37, // 29: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
+	37, // 30: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
+	26, // 31: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
+	37, // 32: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
+	37, // 33: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
+	3,  // 34: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
+	27, // 35: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
+	26, // 36: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
+	18, // 37: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
+	24, // 38: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
+	41, // 39: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
+	27, // 40: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
+	25, // 41: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
+	25, // 42: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
+	8,  // 43: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
+	28, // 44: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
+	29, // 45: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
+	31, // 46: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
+	32, // 47: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
+	33, // 48: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
+	35, // 49: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
+	20, // 50: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
+	16, // 51: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
+	9,  // 52: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
+	12, // 53: forebay.v1.Jobs.DropMisplaced:input_type -> forebay.v1.DropMisplacedRequest
+	4,  // 54: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
+	26, // 55: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
+	30, // 56: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
+	26, // 57: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
+	26, // 58: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
+	34, // 59: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
+	36, // 60: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
+	21, // 61: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
+	17, // 62: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
+	10, // 63: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
+	13, // 64: forebay.v1.Jobs.DropMisplaced:output_type -> forebay.v1.DropMisplacedResponse
+	5,  // 65: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
+	55, // [55:66] is the sub-list for method output_type
+	44, // [44:55] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }
@@ -2955,15 +3391,17 @@ func file_jobs_proto_init() {
 		return
 	}
 	file_common_proto_init()
+	file_manifest_proto_init()
 	file_metadata_proto_init()
-	file_jobs_proto_msgTypes[9].OneofWrappers = []any{}
+	file_jobs_proto_msgTypes[3].OneofWrappers = []any{}
+	file_jobs_proto_msgTypes[14].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   28,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

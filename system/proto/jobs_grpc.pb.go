@@ -19,16 +19,17 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Jobs_Submit_FullMethodName        = "/forebay.v1.Jobs/Submit"
-	Jobs_List_FullMethodName          = "/forebay.v1.Jobs/List"
-	Jobs_Get_FullMethodName           = "/forebay.v1.Jobs/Get"
-	Jobs_Control_FullMethodName       = "/forebay.v1.Jobs/Control"
-	Jobs_Lease_FullMethodName         = "/forebay.v1.Jobs/Lease"
-	Jobs_Report_FullMethodName        = "/forebay.v1.Jobs/Report"
-	Jobs_Policies_FullMethodName      = "/forebay.v1.Jobs/Policies"
-	Jobs_Decommission_FullMethodName  = "/forebay.v1.Jobs/Decommission"
-	Jobs_PersistStatus_FullMethodName = "/forebay.v1.Jobs/PersistStatus"
-	Jobs_DropMisplaced_FullMethodName = "/forebay.v1.Jobs/DropMisplaced"
+	Jobs_Submit_FullMethodName              = "/forebay.v1.Jobs/Submit"
+	Jobs_List_FullMethodName                = "/forebay.v1.Jobs/List"
+	Jobs_Get_FullMethodName                 = "/forebay.v1.Jobs/Get"
+	Jobs_Control_FullMethodName             = "/forebay.v1.Jobs/Control"
+	Jobs_Lease_FullMethodName               = "/forebay.v1.Jobs/Lease"
+	Jobs_Report_FullMethodName              = "/forebay.v1.Jobs/Report"
+	Jobs_Policies_FullMethodName            = "/forebay.v1.Jobs/Policies"
+	Jobs_Decommission_FullMethodName        = "/forebay.v1.Jobs/Decommission"
+	Jobs_PersistStatus_FullMethodName       = "/forebay.v1.Jobs/PersistStatus"
+	Jobs_DropMisplaced_FullMethodName       = "/forebay.v1.Jobs/DropMisplaced"
+	Jobs_ListStoredSnapshots_FullMethodName = "/forebay.v1.Jobs/ListStoredSnapshots"
 )
 
 // JobsClient is the client API for Jobs service.
@@ -55,6 +56,8 @@ type JobsClient interface {
 	// DropMisplaced drops a file's replicas from workers other than those to which its blocks hash
 	// (the preferred workers), provided that the preferred workers have the blocks.
 	DropMisplaced(ctx context.Context, in *DropMisplacedRequest, opts ...grpc.CallOption) (*DropMisplacedResponse, error)
+	// ListStoredSnapshots returns a page of the dataset snapshots that an import job can choose from.
+	ListStoredSnapshots(ctx context.Context, in *ListStoredSnapshotsRequest, opts ...grpc.CallOption) (*ListStoredSnapshotsResponse, error)
 }
 
 type jobsClient struct {
@@ -165,6 +168,16 @@ func (c *jobsClient) DropMisplaced(ctx context.Context, in *DropMisplacedRequest
 	return out, nil
 }
 
+func (c *jobsClient) ListStoredSnapshots(ctx context.Context, in *ListStoredSnapshotsRequest, opts ...grpc.CallOption) (*ListStoredSnapshotsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListStoredSnapshotsResponse)
+	err := c.cc.Invoke(ctx, Jobs_ListStoredSnapshots_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // JobsServer is the server API for Jobs service.
 // All implementations must embed UnimplementedJobsServer
 // for forward compatibility.
@@ -189,6 +202,8 @@ type JobsServer interface {
 	// DropMisplaced drops a file's replicas from workers other than those to which its blocks hash
 	// (the preferred workers), provided that the preferred workers have the blocks.
 	DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error)
+	// ListStoredSnapshots returns a page of the dataset snapshots that an import job can choose from.
+	ListStoredSnapshots(context.Context, *ListStoredSnapshotsRequest) (*ListStoredSnapshotsResponse, error)
 	mustEmbedUnimplementedJobsServer()
 }
 
@@ -228,6 +243,9 @@ func (UnimplementedJobsServer) PersistStatus(context.Context, *PersistStatusRequ
 }
 func (UnimplementedJobsServer) DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DropMisplaced not implemented")
+}
+func (UnimplementedJobsServer) ListStoredSnapshots(context.Context, *ListStoredSnapshotsRequest) (*ListStoredSnapshotsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListStoredSnapshots not implemented")
 }
 func (UnimplementedJobsServer) mustEmbedUnimplementedJobsServer() {}
 func (UnimplementedJobsServer) testEmbeddedByValue()              {}
@@ -430,6 +448,24 @@ func _Jobs_DropMisplaced_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Jobs_ListStoredSnapshots_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListStoredSnapshotsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(JobsServer).ListStoredSnapshots(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Jobs_ListStoredSnapshots_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(JobsServer).ListStoredSnapshots(ctx, req.(*ListStoredSnapshotsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Jobs_ServiceDesc is the grpc.ServiceDesc for Jobs service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -476,6 +512,10 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "DropMisplaced",
 			Handler:    _Jobs_DropMisplaced_Handler,
+		},
+		{
+			MethodName: "ListStoredSnapshots",
+			Handler:    _Jobs_ListStoredSnapshots_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

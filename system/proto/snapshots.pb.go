@@ -21,6 +21,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type SnapshotDamage_Kind int32
+
+const (
+	SnapshotDamage_GONE     SnapshotDamage_Kind = 0
+	SnapshotDamage_CHANGED  SnapshotDamage_Kind = 1
+	SnapshotDamage_MANIFEST SnapshotDamage_Kind = 2 // path is the first of the entries that cannot be read
+)
+
+// Enum value maps for SnapshotDamage_Kind.
+var (
+	SnapshotDamage_Kind_name = map[int32]string{
+		0: "GONE",
+		1: "CHANGED",
+		2: "MANIFEST",
+	}
+	SnapshotDamage_Kind_value = map[string]int32{
+		"GONE":     0,
+		"CHANGED":  1,
+		"MANIFEST": 2,
+	}
+)
+
+func (x SnapshotDamage_Kind) Enum() *SnapshotDamage_Kind {
+	p := new(SnapshotDamage_Kind)
+	*p = x
+	return p
+}
+
+func (x SnapshotDamage_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SnapshotDamage_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_snapshots_proto_enumTypes[0].Descriptor()
+}
+
+func (SnapshotDamage_Kind) Type() protoreflect.EnumType {
+	return &file_snapshots_proto_enumTypes[0]
+}
+
+func (x SnapshotDamage_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SnapshotDamage_Kind.Descriptor instead.
+func (SnapshotDamage_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_snapshots_proto_rawDescGZIP(), []int{6, 0}
+}
+
 type ReadManifestRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Source        *SnapshotSource        `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
@@ -231,6 +280,187 @@ func (x *ResolveResponse) GetResults() []*Result {
 	return nil
 }
 
+type VerifySnapshotRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Source        *SnapshotSource        `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
+	Token         []byte                 `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"` // as in SnapshotGrant
+	From          string                 `protobuf:"bytes,3,opt,name=from,proto3" json:"from,omitempty"`   // the value of next in the previous response
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifySnapshotRequest) Reset() {
+	*x = VerifySnapshotRequest{}
+	mi := &file_snapshots_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifySnapshotRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifySnapshotRequest) ProtoMessage() {}
+
+func (x *VerifySnapshotRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshots_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifySnapshotRequest.ProtoReflect.Descriptor instead.
+func (*VerifySnapshotRequest) Descriptor() ([]byte, []int) {
+	return file_snapshots_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *VerifySnapshotRequest) GetSource() *SnapshotSource {
+	if x != nil {
+		return x.Source
+	}
+	return nil
+}
+
+func (x *VerifySnapshotRequest) GetToken() []byte {
+	if x != nil {
+		return x.Token
+	}
+	return nil
+}
+
+func (x *VerifySnapshotRequest) GetFrom() string {
+	if x != nil {
+		return x.From
+	}
+	return ""
+}
+
+type VerifySnapshotResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Damage        []*SnapshotDamage      `protobuf:"bytes,1,rep,name=damage,proto3" json:"damage,omitempty"`
+	Files         int64                  `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"` // the number that were checked
+	Next          string                 `protobuf:"bytes,3,opt,name=next,proto3" json:"next,omitempty"`    // empty after the last part
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VerifySnapshotResponse) Reset() {
+	*x = VerifySnapshotResponse{}
+	mi := &file_snapshots_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VerifySnapshotResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VerifySnapshotResponse) ProtoMessage() {}
+
+func (x *VerifySnapshotResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshots_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VerifySnapshotResponse.ProtoReflect.Descriptor instead.
+func (*VerifySnapshotResponse) Descriptor() ([]byte, []int) {
+	return file_snapshots_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *VerifySnapshotResponse) GetDamage() []*SnapshotDamage {
+	if x != nil {
+		return x.Damage
+	}
+	return nil
+}
+
+func (x *VerifySnapshotResponse) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *VerifySnapshotResponse) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
+// SnapshotDamage is a file or a manifest chunk that an under store no longer has as recorded.
+type SnapshotDamage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          SnapshotDamage_Kind    `protobuf:"varint,1,opt,name=kind,proto3,enum=forebay.v1.SnapshotDamage_Kind" json:"kind,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // below the snapshot's root
+	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotDamage) Reset() {
+	*x = SnapshotDamage{}
+	mi := &file_snapshots_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotDamage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotDamage) ProtoMessage() {}
+
+func (x *SnapshotDamage) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshots_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotDamage.ProtoReflect.Descriptor instead.
+func (*SnapshotDamage) Descriptor() ([]byte, []int) {
+	return file_snapshots_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *SnapshotDamage) GetKind() SnapshotDamage_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return SnapshotDamage_GONE
+}
+
+func (x *SnapshotDamage) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *SnapshotDamage) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 var File_snapshots_proto protoreflect.FileDescriptor
 
 const file_snapshots_proto_rawDesc = "" +
@@ -250,10 +480,27 @@ const file_snapshots_proto_rawDesc = "" +
 	"operations\x18\x02 \x03(\v2\x15.forebay.v1.OperationR\n" +
 	"operations\"?\n" +
 	"\x0fResolveResponse\x12,\n" +
-	"\aresults\x18\x01 \x03(\v2\x12.forebay.v1.ResultR\aresults2\xa9\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x12.forebay.v1.ResultR\aresults\"u\n" +
+	"\x15VerifySnapshotRequest\x122\n" +
+	"\x06source\x18\x01 \x01(\v2\x1a.forebay.v1.SnapshotSourceR\x06source\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\fR\x05token\x12\x12\n" +
+	"\x04from\x18\x03 \x01(\tR\x04from\"v\n" +
+	"\x16VerifySnapshotResponse\x122\n" +
+	"\x06damage\x18\x01 \x03(\v2\x1a.forebay.v1.SnapshotDamageR\x06damage\x12\x14\n" +
+	"\x05files\x18\x02 \x01(\x03R\x05files\x12\x12\n" +
+	"\x04next\x18\x03 \x01(\tR\x04next\"\x9e\x01\n" +
+	"\x0eSnapshotDamage\x123\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1f.forebay.v1.SnapshotDamage.KindR\x04kind\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x16\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"+\n" +
+	"\x04Kind\x12\b\n" +
+	"\x04GONE\x10\x00\x12\v\n" +
+	"\aCHANGED\x10\x01\x12\f\n" +
+	"\bMANIFEST\x10\x022\xfa\x01\n" +
 	"\x10DatasetSnapshots\x12Q\n" +
 	"\fReadManifest\x12\x1f.forebay.v1.ReadManifestRequest\x1a .forebay.v1.ReadManifestResponse\x12B\n" +
-	"\aResolve\x12\x1a.forebay.v1.ResolveRequest\x1a\x1b.forebay.v1.ResolveResponseB=\n" +
+	"\aResolve\x12\x1a.forebay.v1.ResolveRequest\x1a\x1b.forebay.v1.ResolveResponse\x12O\n" +
+	"\x06Verify\x12!.forebay.v1.VerifySnapshotRequest\x1a\".forebay.v1.VerifySnapshotResponseB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -268,33 +515,43 @@ func file_snapshots_proto_rawDescGZIP() []byte {
 	return file_snapshots_proto_rawDescData
 }
 
-var file_snapshots_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_snapshots_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_snapshots_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_snapshots_proto_goTypes = []any{
-	(*ReadManifestRequest)(nil),  // 0: forebay.v1.ReadManifestRequest
-	(*ReadManifestResponse)(nil), // 1: forebay.v1.ReadManifestResponse
-	(*ResolveRequest)(nil),       // 2: forebay.v1.ResolveRequest
-	(*ResolveResponse)(nil),      // 3: forebay.v1.ResolveResponse
-	(*SnapshotSource)(nil),       // 4: forebay.v1.SnapshotSource
-	(*ManifestRef)(nil),          // 5: forebay.v1.ManifestRef
-	(*SnapshotGrant)(nil),        // 6: forebay.v1.SnapshotGrant
-	(*Operation)(nil),            // 7: forebay.v1.Operation
-	(*Result)(nil),               // 8: forebay.v1.Result
+	(SnapshotDamage_Kind)(0),       // 0: forebay.v1.SnapshotDamage.Kind
+	(*ReadManifestRequest)(nil),    // 1: forebay.v1.ReadManifestRequest
+	(*ReadManifestResponse)(nil),   // 2: forebay.v1.ReadManifestResponse
+	(*ResolveRequest)(nil),         // 3: forebay.v1.ResolveRequest
+	(*ResolveResponse)(nil),        // 4: forebay.v1.ResolveResponse
+	(*VerifySnapshotRequest)(nil),  // 5: forebay.v1.VerifySnapshotRequest
+	(*VerifySnapshotResponse)(nil), // 6: forebay.v1.VerifySnapshotResponse
+	(*SnapshotDamage)(nil),         // 7: forebay.v1.SnapshotDamage
+	(*SnapshotSource)(nil),         // 8: forebay.v1.SnapshotSource
+	(*ManifestRef)(nil),            // 9: forebay.v1.ManifestRef
+	(*SnapshotGrant)(nil),          // 10: forebay.v1.SnapshotGrant
+	(*Operation)(nil),              // 11: forebay.v1.Operation
+	(*Result)(nil),                 // 12: forebay.v1.Result
 }
 var file_snapshots_proto_depIdxs = []int32{
-	4, // 0: forebay.v1.ReadManifestRequest.source:type_name -> forebay.v1.SnapshotSource
-	5, // 1: forebay.v1.ReadManifestRequest.chunk:type_name -> forebay.v1.ManifestRef
-	6, // 2: forebay.v1.ResolveRequest.grant:type_name -> forebay.v1.SnapshotGrant
-	7, // 3: forebay.v1.ResolveRequest.operations:type_name -> forebay.v1.Operation
-	8, // 4: forebay.v1.ResolveResponse.results:type_name -> forebay.v1.Result
-	0, // 5: forebay.v1.DatasetSnapshots.ReadManifest:input_type -> forebay.v1.ReadManifestRequest
-	2, // 6: forebay.v1.DatasetSnapshots.Resolve:input_type -> forebay.v1.ResolveRequest
-	1, // 7: forebay.v1.DatasetSnapshots.ReadManifest:output_type -> forebay.v1.ReadManifestResponse
-	3, // 8: forebay.v1.DatasetSnapshots.Resolve:output_type -> forebay.v1.ResolveResponse
-	7, // [7:9] is the sub-list for method output_type
-	5, // [5:7] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	8,  // 0: forebay.v1.ReadManifestRequest.source:type_name -> forebay.v1.SnapshotSource
+	9,  // 1: forebay.v1.ReadManifestRequest.chunk:type_name -> forebay.v1.ManifestRef
+	10, // 2: forebay.v1.ResolveRequest.grant:type_name -> forebay.v1.SnapshotGrant
+	11, // 3: forebay.v1.ResolveRequest.operations:type_name -> forebay.v1.Operation
+	12, // 4: forebay.v1.ResolveResponse.results:type_name -> forebay.v1.Result
+	8,  // 5: forebay.v1.VerifySnapshotRequest.source:type_name -> forebay.v1.SnapshotSource
+	7,  // 6: forebay.v1.VerifySnapshotResponse.damage:type_name -> forebay.v1.SnapshotDamage
+	0,  // 7: forebay.v1.SnapshotDamage.kind:type_name -> forebay.v1.SnapshotDamage.Kind
+	1,  // 8: forebay.v1.DatasetSnapshots.ReadManifest:input_type -> forebay.v1.ReadManifestRequest
+	3,  // 9: forebay.v1.DatasetSnapshots.Resolve:input_type -> forebay.v1.ResolveRequest
+	5,  // 10: forebay.v1.DatasetSnapshots.Verify:input_type -> forebay.v1.VerifySnapshotRequest
+	2,  // 11: forebay.v1.DatasetSnapshots.ReadManifest:output_type -> forebay.v1.ReadManifestResponse
+	4,  // 12: forebay.v1.DatasetSnapshots.Resolve:output_type -> forebay.v1.ResolveResponse
+	6,  // 13: forebay.v1.DatasetSnapshots.Verify:output_type -> forebay.v1.VerifySnapshotResponse
+	11, // [11:14] is the sub-list for method output_type
+	8,  // [8:11] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_snapshots_proto_init() }
@@ -309,13 +566,14 @@ func file_snapshots_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshots_proto_rawDesc), len(file_snapshots_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   4,
+			NumEnums:      1,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_snapshots_proto_goTypes,
 		DependencyIndexes: file_snapshots_proto_depIdxs,
+		EnumInfos:         file_snapshots_proto_enumTypes,
 		MessageInfos:      file_snapshots_proto_msgTypes,
 	}.Build()
 	File_snapshots_proto = out.File

@@ -21,6 +21,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	DatasetSnapshots_ReadManifest_FullMethodName = "/forebay.v1.DatasetSnapshots/ReadManifest"
 	DatasetSnapshots_Resolve_FullMethodName      = "/forebay.v1.DatasetSnapshots/Resolve"
+	DatasetSnapshots_Verify_FullMethodName       = "/forebay.v1.DatasetSnapshots/Verify"
 )
 
 // DatasetSnapshotsClient is the client API for DatasetSnapshots service.
@@ -33,6 +34,8 @@ type DatasetSnapshotsClient interface {
 	ReadManifest(ctx context.Context, in *ReadManifestRequest, opts ...grpc.CallOption) (*ReadManifestResponse, error)
 	// Resolve executes reads in a snapshot, for the clients that do not decode manifests.
 	Resolve(ctx context.Context, in *ResolveRequest, opts ...grpc.CallOption) (*ResolveResponse, error)
+	// Verify compares a part of a snapshot with the under stores. It does not use the cache.
+	Verify(ctx context.Context, in *VerifySnapshotRequest, opts ...grpc.CallOption) (*VerifySnapshotResponse, error)
 }
 
 type datasetSnapshotsClient struct {
@@ -63,6 +66,16 @@ func (c *datasetSnapshotsClient) Resolve(ctx context.Context, in *ResolveRequest
 	return out, nil
 }
 
+func (c *datasetSnapshotsClient) Verify(ctx context.Context, in *VerifySnapshotRequest, opts ...grpc.CallOption) (*VerifySnapshotResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(VerifySnapshotResponse)
+	err := c.cc.Invoke(ctx, DatasetSnapshots_Verify_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DatasetSnapshotsServer is the server API for DatasetSnapshots service.
 // All implementations must embed UnimplementedDatasetSnapshotsServer
 // for forward compatibility.
@@ -73,6 +86,8 @@ type DatasetSnapshotsServer interface {
 	ReadManifest(context.Context, *ReadManifestRequest) (*ReadManifestResponse, error)
 	// Resolve executes reads in a snapshot, for the clients that do not decode manifests.
 	Resolve(context.Context, *ResolveRequest) (*ResolveResponse, error)
+	// Verify compares a part of a snapshot with the under stores. It does not use the cache.
+	Verify(context.Context, *VerifySnapshotRequest) (*VerifySnapshotResponse, error)
 	mustEmbedUnimplementedDatasetSnapshotsServer()
 }
 
@@ -88,6 +103,9 @@ func (UnimplementedDatasetSnapshotsServer) ReadManifest(context.Context, *ReadMa
 }
 func (UnimplementedDatasetSnapshotsServer) Resolve(context.Context, *ResolveRequest) (*ResolveResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Resolve not implemented")
+}
+func (UnimplementedDatasetSnapshotsServer) Verify(context.Context, *VerifySnapshotRequest) (*VerifySnapshotResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Verify not implemented")
 }
 func (UnimplementedDatasetSnapshotsServer) mustEmbedUnimplementedDatasetSnapshotsServer() {}
 func (UnimplementedDatasetSnapshotsServer) testEmbeddedByValue()                          {}
@@ -146,6 +164,24 @@ func _DatasetSnapshots_Resolve_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _DatasetSnapshots_Verify_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(VerifySnapshotRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DatasetSnapshotsServer).Verify(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: DatasetSnapshots_Verify_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DatasetSnapshotsServer).Verify(ctx, req.(*VerifySnapshotRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // DatasetSnapshots_ServiceDesc is the grpc.ServiceDesc for DatasetSnapshots service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -160,6 +196,10 @@ var DatasetSnapshots_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Resolve",
 			Handler:    _DatasetSnapshots_Resolve_Handler,
+		},
+		{
+			MethodName: "Verify",
+			Handler:    _DatasetSnapshots_Verify_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -190,7 +190,7 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 		return r.checkWrite(p, now, m.WriteRequest)
 	case *proto.WriteRequest:
 		return r.checkWrite(p, now, m)
-	case *proto.ReadManifestRequest, *proto.ResolveRequest:
+	case *proto.ReadManifestRequest, *proto.ResolveRequest, *proto.VerifySnapshotRequest:
 		return r.checkChunk(p, now, manifestRequestOf(m))
 	}
 

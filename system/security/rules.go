@@ -55,6 +55,8 @@ var rules = map[string]rule{
 	proto.Jobs_Report_FullMethodName:        {roles: Worker},
 	proto.Jobs_DropMisplaced_FullMethodName: {roles: Worker | Admin},
 
+	proto.Jobs_ListStoredSnapshots_FullMethodName: {roles: Clients},
+
 	// These also need block tokens.
 	proto.Data_Read_FullMethodName:              {roles: Clients, scoped: true},
 	proto.Data_ReadFiles_FullMethodName:         {roles: Clients, scoped: true},
@@ -67,6 +69,7 @@ var rules = map[string]rule{
 	proto.Data_UpdatePlan_FullMethodName:        {roles: Clients, scoped: true},
 
 	proto.DatasetSnapshots_ReadManifest_FullMethodName: {roles: Clients, scoped: true},
+	proto.DatasetSnapshots_Verify_FullMethodName:       {roles: Clients, scoped: true},
 	proto.DatasetSnapshots_Resolve_FullMethodName:      {roles: Clients, scoped: true},
 
 	proto.Data_FindBlocks_FullMethodName:        {roles: Master},

@@ -126,6 +126,8 @@ func manifestRequestOf(request any) *proto.ReadManifestRequest {
 	switch m := request.(type) {
 	case *proto.ReadManifestRequest:
 		return m
+	case *proto.VerifySnapshotRequest:
+		return &proto.ReadManifestRequest{Source: m.Source, Chunk: m.Source.GetRoot(), Token: m.Token}
 	case *proto.ResolveRequest:
 		source := m.Grant.GetSnapshot().GetSource()
 		return &proto.ReadManifestRequest{Source: source, Chunk: source.GetRoot(), Token: m.Grant.GetToken()}

@@ -156,6 +156,13 @@ func (c *mountCache) close() {
 	}
 }
 
+// BorrowStore returns the store of an under-store mount for the worker's job executor, which so
+// shares its metrics and rate limits. The worker keeps the store open, so release does nothing.
+func (w *Worker) BorrowStore(ctx context.Context, id dfs.MountID) (_ ufs.Store, release func(), _ error) {
+	store, err := w.mounts.get(ctx, id)
+	return store, func() {}, err
+}
+
 // mountLoop polls the mount table periodically. The first delay is random so that workers started
 // together do not poll at the same time.
 func (w *Worker) mountLoop() {

@@ -10,6 +10,8 @@ import (
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/snapshot/manifest"
+	"github.com/forebay/forebay/system/snapshot/repository"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // maxResolves limits the concurrent Resolve calls of one user in one under store. They do not count
@@ -83,4 +85,35 @@ func (s *snapshotService) Resolve(ctx context.Context, q *proto.ResolveRequest) 
 
 	result, err := s.w.c.Resolve(ctx, q)
 	return result, rpc.ToStatus(err)
+}
+
+// verifyWeight is the number of Resolve calls as which a Verify call counts.
+const verifyWeight = 8
+
+// Verify implements proto.DatasetSnapshotsServer.
+func (s *snapshotService) Verify(
+	ctx context.Context, q *proto.VerifySnapshotRequest,
+) (*proto.VerifySnapshotResponse, error) {
+	const op = "verify dataset snapshot"
+	if !manifest.ValidRef(q.Source.GetRoot()) {
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "", "the request names no manifest"))
+	}
+
+	mount := dfs.MountID(q.Source.RepositoryMount)
+	release, err := s.resolves.Acquire(ctx, security.UserOf(ctx), mount, verifyWeight)
+	if err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, ""))
+	}
+	defer release()
+
+	store, err := s.w.mounts.get(ctx, mount)
+	if err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+
+	repo := &repository.Repository{Host: s.w.h, Store: store, Dir: q.Source.RepositoryDir}
+	part, err := repo.Verify(ctx, q.Source, q.From, func() (ufs.Store, error) {
+		return s.w.mounts.get(ctx, dfs.MountID(q.Source.DataMount))
+	})
+	return part, rpc.ToStatus(err)
 }

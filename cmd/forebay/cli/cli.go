@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/mountcmd"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/servercmd"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/snapshotcmd"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/systemd"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/ufscmd"
 	"github.com/forebay/forebay/system/config"
@@ -123,6 +124,7 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 		jobcmd.PolicyCommand(con, dialer, h), authcmd.Command(con, conf, dialer, h),
 		admincmd.Command(con, conf, dialer, h), admincmd.TopCommand(con, dialer, h), configcmd.Command(con, conf),
 		configcmd.VersionCommand(con), mountcmd.Command(con, conf, dialer, h, commandLine), exitcode.Topic())
+	root.AddCommand(snapshotcmd.Command(con, dialer, h))
 	root.AddCommand(servercmd.Commands(con, conf, dialer, h)...)
 	root.AddCommand(mountcmd.CSICommand(con, conf, dialer), systemd.Command(h))
 	return root

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/client/internal/session"
+	"github.com/forebay/forebay/system/client/internal/snapshots"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
@@ -16,14 +17,15 @@ import (
 // Client performs administrative operations through the leader, with the identity and connections
 // of a client.Client.
 type Client struct {
-	view *session.View
-	data *blockio.Client
+	view      *session.View
+	data      *blockio.Client
+	snapshots *snapshots.Resolver
 }
 
 // For returns the administrative interface of c. It is cheap, and needs no closing.
 func For(c *client.Client) *Client {
 	p := parts.Of(c)
-	return &Client{p.View, p.Data}
+	return &Client{p.View, p.Data, p.Snapshots}
 }
 
 // Worker describes a worker of the cluster.

@@ -86,6 +86,8 @@ type JobInfo struct {
 	MaxRate    int64      `json:"maxRate,omitempty"` // bytes per second
 	MaxReqs    int32      `json:"maxRequests,omitempty"`
 	LastRetry  string     `json:"lastRetry,omitempty"` // the error behind the latest retry
+	// Snapshot is the dataset snapshot that the job has created or imported.
+	Snapshot *SnapshotInfo `json:"snapshot,omitempty"`
 }
 
 // PolicyInfo is the JSON form of a policy. An action that the policy does not set is omitted. An
@@ -143,7 +145,7 @@ func DescribeJob(j *pb.Job) JobInfo {
 		Repaired: n.GetRepaired(), Planned: j.Planned,
 		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(),
 		MaxReqs:   j.GetSpec().GetMaxRequests(),
-		LastRetry: j.LastRetry,
+		LastRetry: j.LastRetry, Snapshot: DescribeSnapshotJob(j),
 	}
 }
 

@@ -38,6 +38,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Config configures an Executor.
@@ -45,6 +46,9 @@ type Config struct {
 	Host   host.Host
 	Client *client.Client // a superuser's client, which the caller closes
 	Name   string         // identifies the executor in logs
+	// OpenStore returns the store of an under-store mount, and a function that releases it. Only the
+	// jobs for dataset snapshots use it.
+	OpenStore func(context.Context, dfs.MountID) (ufs.Store, func(), error)
 
 	Tasks  int           // concurrent tasks; default 4
 	Files  int           // concurrent files per task; default 16
@@ -132,7 +136,7 @@ func (x *Executor) work(given *proto.LeaseTaskResponse) {
 	t := x.newAttempt(given)
 	renewing := host.NewGroup(x.c.Host, 0)
 	_ = renewing.Go(ctx, "renew-lease", func() error { x.renew(ctx, cancel, t); return nil })
-	report := t.run(ctx)
+	report := x.perform(ctx, t)
 
 	// ctx ends if the lease is lost or the executor stops. If the lease was lost, there is nothing
 	// to report. If the executor is stopping, a report lets the leader reassign the task without

@@ -70,6 +70,50 @@ func (t Tree) scan(ctx context.Context, from, to Key) iter.Seq2[*Entry, error] {
 	}
 }
 
+// Subdirectories returns the first n names after the given one of the directories in dir. It does
+// not read the chunks that have only files.
+func (t Tree) Subdirectories(ctx context.Context, dir, after string, n int) (names []string, err error) {
+	prefix := childrenPrefix(dir)
+	c, err := t.seek(ctx, prefix+Key(after)+"\x00")
+	for err == nil && len(names) < n && c.settle() && Key(c.key()) < prefix+afterAll {
+		if c.level() > 0 && c.child().Directories > 0 {
+			err = c.descend(ctx)
+			continue
+		}
+
+		if c.level() == 0 && c.entry().Type == proto.FileType_FILE_TYPE_DIRECTORY {
+			names = append(names, string(c.key()[len(prefix):]))
+		}
+		c.skip()
+	}
+	return names, err
+}
+
+// Salvage yields the entries from the path from on, and continues after errors. For a chunk that
+// cannot be read, it yields the error and an entry that has only the chunk's first path.
+func (t Tree) Salvage(ctx context.Context, from string) iter.Seq2[*Entry, error] {
+	return func(yield func(*Entry, error) bool) {
+		c, err := t.start(ctx)
+		if err != nil {
+			yield(&Entry{}, err)
+			return
+		}
+
+		c.top().index = c.top().chunk.search(KeyOf(from))
+		for more := true; more && c.settle(); {
+			if c.level() == 0 {
+				more = yield(c.entry(), nil)
+				c.skip()
+			} else if err := c.descend(ctx); err != nil {
+				more = yield(&Entry{Path: Key(c.key()).Path()}, err)
+				c.skip()
+			} else {
+				c.top().index = c.top().chunk.search(KeyOf(from))
+			}
+		}
+	}
+}
+
 // Totals counts the descendants of dir. It reads only the chunks at the two ends of their range.
 func (t Tree) Totals(ctx context.Context, dir string) (Totals, error) {
 	before, err := t.totalsBefore(ctx, treePrefix(dir))

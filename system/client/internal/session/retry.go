@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
@@ -316,12 +318,22 @@ func CallJobs[T any](
 	ctx context.Context, c *Conn, op string, attemptTimeout time.Duration,
 	call func(context.Context, pb.JobsClient) (T, error),
 ) (T, error) {
+	return CallLeader(ctx, c, op, attemptTimeout, func(ctx context.Context, conn grpc.ClientConnInterface) (T, error) {
+		return call(ctx, pb.NewJobsClient(conn))
+	})
+}
+
+// CallLeader is CallJobs for any service of the leader.
+func CallLeader[T any](
+	ctx context.Context, c *Conn, op string, attemptTimeout time.Duration,
+	call func(context.Context, grpc.ClientConnInterface) (T, error),
+) (T, error) {
 	ctx, cancel := c.WithDefaultTimeout(ctx)
 	defer cancel()
 
 	retry := c.NewRetrier(ctx)
 	for {
-		answer, err := callJobsOnce(ctx, c, attemptTimeout, call)
+		answer, err := callLeaderOnce(ctx, c, attemptTimeout, call)
 		if err == nil || !Retryable(err) {
 			return answer, dfs.Wrap(err, op, "")
 		}
@@ -336,9 +348,10 @@ func CallJobs[T any](
 	}
 }
 
-// callJobsOnce makes one attempt at the presumed leader.
-func callJobsOnce[T any](
-	ctx context.Context, c *Conn, attemptTimeout time.Duration, call func(context.Context, pb.JobsClient) (T, error),
+// callLeaderOnce makes one attempt at the presumed leader.
+func callLeaderOnce[T any](
+	ctx context.Context, c *Conn, attemptTimeout time.Duration,
+	call func(context.Context, grpc.ClientConnInterface) (T, error),
 ) (answer T, err error) {
 	m, err := c.Leader()
 	if err != nil {
@@ -353,7 +366,7 @@ func callJobsOnce[T any](
 	bounded, cancel := c.Host.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 
-	answer, err = call(bounded, pb.NewJobsClient(conn))
+	answer, err = call(bounded, conn)
 	if err = rpc.FromStatus(err); err == nil {
 		c.masters.outage.end()
 		return answer, nil

@@ -53,6 +53,9 @@ func (v *Validator) CheckJob(
 	if err := job.Check(spec); err != nil {
 		return nil, err
 	}
+	if spec.Snapshot != nil {
+		return v.checkSnapshotJob(ctx, spec, owner)
+	}
 	if _, err := v.resolve(ctx, spec, owner); err != nil {
 		return nil, err
 	}

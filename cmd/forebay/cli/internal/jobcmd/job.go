@@ -421,21 +421,30 @@ canceled. Ctrl-C stops waiting but does not cancel the job.`,
 	}
 }
 
-// Watch polls a job until it finishes, and prints the result. On a terminal it shows a progress
-// bar. It survives a master failover, because the client retries each request.
+// Watch waits for a job, and prints the result.
 func Watch(ctx context.Context, con *console.Console, h host.Host, c *client.Client, id uint64) error {
+	j, err := Await(ctx, con, h, c, id)
+	if err != nil {
+		return err
+	}
+	return jobEnded(con, h, j)
+}
+
+// Await polls a job until it finishes. On a terminal it shows a progress bar. It survives a master
+// failover, because the client retries each request.
+func Await(ctx context.Context, con *console.Console, h host.Host, c *client.Client, id uint64) (*pb.Job, error) {
 	var bar *progressbar.ProgressBar
 	for {
 		j, err := admin.For(c).Job(ctx, id)
 		if err != nil {
-			return err
+			return nil, err
 		}
 
 		if j.Finished != 0 {
 			if bar != nil {
 				_ = bar.Clear() // Drawing errors are harmless.
 			}
-			return jobEnded(con, h, j)
+			return j, nil
 		}
 
 		if bar == nil && !con.Quiet && !con.AsJSON() && console.IsTerminal(con.Err) {
@@ -454,7 +463,7 @@ func Watch(ctx context.Context, con *console.Console, h host.Host, c *client.Cli
 		}
 
 		if err := h.Sleep(ctx, PollInterval); err != nil {
-			return dfs.Errorf(dfs.Canceled, "watch job", "",
+			return nil, dfs.Errorf(dfs.Canceled, "watch job", "",
 				"job %d is still running: `forebay job cancel %d` cancels it", id, id)
 		}
 	}
@@ -522,6 +531,9 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 			n.Done, n.Found, done, n.Unchanged, n.Failed, console.BytesText(n.Bytes, true), moved)
 	}
 
+	if s := admin.DescribeSnapshotJob(j); s != nil {
+		con.Printf("  %s has the digest %s\n", console.Escape(string(s.Path)), s.Digest)
+	}
 	if n.Vanished > 0 {
 		con.Printf("  removed before the job reached them: %d\n", n.Vanished)
 	}
@@ -579,7 +591,7 @@ and [ab] matches one of several characters.`,
 
 	var kinds []*cobra.Command
 	for _, k := range job.Kinds {
-		if !k.System && k.Name != job.SetAttributes { // Commands such as 'fs chmod' submit that kind.
+		if !k.System && !k.Snapshot && k.Name != job.SetAttributes { // Other commands submit those.
 			kinds = append(kinds, jobKindCommand(con, dialer, h, k))
 		}
 	}

@@ -1,0 +1,217 @@
+package snapshotcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+
+	"github.com/spf13/cobra"
+
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot/repository"
+)
+
+// jobFlags are the flags of the commands that submit a job.
+type jobFlags struct {
+	admin.SnapshotOptions
+	copyTo             dfs.Path
+	mode, digest, rate string
+	detach             bool
+}
+
+const digestUsage = "choose among stored snapshots with the same name by this `sha256:HEX`"
+
+func (f *jobFlags) parse() (err error) {
+	f.Copy = f.copyTo != ""
+	f.Repository = cmp.Or(f.copyTo, f.Repository)
+	f.MaxRate, err = cmdline.SizeFlag(f.rate)
+	if err == nil && f.digest != "" {
+		f.Digest, err = repository.ParseDigest(f.digest)
+	}
+	if err == nil && f.mode != "" {
+		f.Mode, err = parseMode(f.mode)
+	}
+	return err
+}
+
+func parseMode(text string) (*uint32, error) {
+	mode, err := strconv.ParseUint(text, 8, 32)
+	if err != nil || mode&^0o444 != 0 {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "parse mode", text, "want read permissions, as in 400, 440 or 444")
+	}
+	return new(uint32(mode)), nil
+}
+
+// submits makes cmd submit a job and wait for it.
+func (s commands) submits(cmd *cobra.Command, kind string) *jobFlags {
+	f := new(jobFlags)
+	cmd.Flags().BoolVar(&f.detach, "detach", false, "print the job's ID instead of waiting for it")
+	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, name []string) error {
+		if err := f.parse(); err != nil {
+			return err
+		}
+
+		j, err := admin.For(c).SubmitJob(ctx, f.Job(kind, dir, cmp.Or(name...)))
+		if err != nil {
+			return err
+		}
+		if f.detach {
+			return jobcmd.PrintSubmitted(s.con, j)
+		}
+
+		j, err = jobcmd.Await(ctx, s.con, s.h, c, j.Id)
+		if err != nil {
+			return err
+		}
+		return s.printOutcome(j)
+	})
+	return f
+}
+
+func (s commands) printOutcome(j *pb.Job) error {
+	for _, text := range j.Problems {
+		fmt.Fprintf(s.con.Err, "warning: %s\n", console.Escape(text))
+	}
+	if err := admin.SnapshotJobError(j); err != nil {
+		return err
+	}
+
+	if info := admin.DescribeSnapshotJob(j); info != nil {
+		return s.printSnapshot(info)
+	}
+	if s.con.AsJSON() {
+		return s.con.PrintJSON(admin.DescribeJob(j))
+	}
+
+	if name := j.Spec.Snapshot.Name; name != "" {
+		s.con.Printf("removed the dataset snapshot %s\n", console.Escape(name))
+	}
+	s.con.Printf("unused chunks and copies removed: %d\n", j.Counts.Removed)
+	return nil
+}
+
+func (s commands) create() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "create DIR NAME", Short: "Create a dataset snapshot of a directory",
+		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(0),
+		Long: `Create DIR/.snapshot/NAME, and print the digest that identifies it. You must be able to read every file,
+and to write to the directory that gets the repository. The work is a job, which continues after Ctrl-C.
+
+No data is copied by default. In a bucket with versioning, the snapshot names object versions, and so
+survives overwrites and deletions. In other stores, reading a changed file fails. --copy-to prevents
+that, by copying the files that the earlier snapshots of DIR in that place lack.
+
+Unpersisted files are persisted first. Creation is not atomic: each file is one complete version that
+existed meanwhile, and a file that is added, removed or renamed meanwhile may be missing. Special
+files, new files that are still being written, and directories named .snapshot are left out.`,
+		Example: `  forebay snapshot create /data/imagenet v1
+  forebay snapshot create /public/laion v1 --manifest-to /home/ann
+  forebay snapshot create /nfs/corpus 2027-01 --copy-to /archive --mode 440 --group research`,
+	}
+
+	o, f := s.submits(cmd, job.CreateSnapshot), cmd.Flags()
+	s.directoryFlag(cmd, &o.Repository, "manifest-to", "keep the manifest in this `directory` instead of DIR")
+	s.directoryFlag(cmd, &o.copyTo, "copy-to", "keep the manifest and copies of the files in this `directory`")
+	cmd.MarkFlagsMutuallyExclusive("manifest-to", "copy-to")
+	f.StringVar(&o.mode, "mode", "", "octal `mode`, such as 440 (default: no wider than the most private file)")
+	f.StringVar(&o.Group, "group", "", "the snapshot's `group` (default: that of DIR)")
+	f.BoolVar(&o.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
+	f.StringVar(&o.rate, "max-rate", "", "limit the job to this many `bytes` per second, such as 100MiB")
+	f.Int32Var(&o.MaxRequests, "max-requests", 0, "limit the job to this many under-store requests per second")
+	return cmd
+}
+
+func (s commands) importStored() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "import DIR NAME", Short: "Open a dataset snapshot that another cluster has created",
+		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(0),
+		Long: `Make a snapshot from a repository appear at DIR/.snapshot/NAME. DIR must be the directory of which it was
+created, but may be mounted at another path. The command reads a few small objects and writes none.
+'forebay snapshot ls --stored' shows what a repository has.
+
+Only the superuser may import, because a manifest can name any object below DIR. Give --digest to be
+sure that the manifest is the one that you expect.`,
+		Example: `  forebay snapshot import /data/imagenet v1 --mode 444
+  forebay snapshot import /public/laion v1 --from /home/ann --owner ann --digest $DIGEST`,
+	}
+
+	o, f := s.submits(cmd, job.ImportSnapshot), cmd.Flags()
+	s.directoryFlag(cmd, &o.Repository, "from", "the `directory` that was given to --manifest-to or --copy-to")
+	f.StringVar(&o.digest, "digest", "", digestUsage)
+	f.StringVar(&o.Owner, "owner", "", "the `user` that owns the snapshot (default: you)")
+	f.StringVar(&o.Group, "group", "", "the snapshot's `group` (default: that of DIR)")
+	f.StringVar(&o.mode, "mode", "400", "the snapshot's octal `mode`")
+	return cmd
+}
+
+func (s commands) remove() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "rm DIR NAME", Short: "Remove a dataset snapshot", Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(1),
+		Long: `Remove a dataset snapshot, and the manifest chunks and copies that no other snapshot uses. Your own
+objects and their versions are never removed. The command waits ten seconds for the readers' leases,
+and can be repeated if it was interrupted. You must own the snapshot or DIR.
+
+Other clusters that have imported the snapshot lose it too. Removing an imported snapshot leaves its
+repository unchanged.`,
+		Example: "  forebay snapshot rm /data/imagenet v1",
+	}
+	s.submits(cmd, job.RemoveSnapshot)
+	return cmd
+}
+
+func (s commands) prune() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "prune DIR [NAME]", Short: "Remove unused chunks and copies from a repository",
+		Args: cobra.RangeArgs(1, 2), ValidArgsFunction: s.complete(0),
+		Long: `Remove what no snapshot uses from the repository in DIR. 'forebay snapshot rm' does that too, so you
+need this command only after a canceled creation, or if a warning asks for it.
+
+With NAME, which only the superuser may give, first remove a stored snapshot that this cluster does not
+own: one that was removed during an outage of the store, or whose cluster no longer exists.`,
+		Example: "  forebay snapshot prune /archive\n  forebay snapshot prune /archive v1",
+	}
+	o := s.submits(cmd, job.PruneSnapshots)
+	cmd.Flags().StringVar(&o.digest, "digest", "", digestUsage)
+	return cmd
+}
+
+func (s commands) chmod() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "chmod DIR NAME [MODE]", Short: "Change who may read a dataset snapshot",
+		Args: cobra.RangeArgs(2, 3), ValidArgsFunction: s.complete(1),
+		Long: `Change the mode, group or owner of a dataset snapshot. They apply to all of its files, whatever the
+permissions of the originals. A user who loses access can keep using a token for up to an hour.`,
+		Example: "  forebay snapshot chmod /data/imagenet v1 440 --group research",
+	}
+
+	owner := cmd.Flags().String("owner", "", "give the snapshot to this `user`; only the superuser may")
+	group := cmd.Flags().String("group", "", "the snapshot's new `group`")
+	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, args []string) (err error) {
+		op := &pb.SetSnapshotAccess{Path: string(dir), Name: args[0]}
+		if *owner != "" {
+			op.Owner = owner
+		}
+		if *group != "" {
+			op.Group = group
+		}
+
+		if len(args) > 1 {
+			op.Mode, err = parseMode(args[1])
+		} else if op.Owner == nil && op.Group == nil {
+			err = dfs.Errorf(dfs.InvalidArgument, "change dataset snapshot", args[0], "give a mode, --group or --owner")
+		}
+		if err != nil {
+			return err
+		}
+		return admin.For(c).SetSnapshotAccess(ctx, op)
+	})
+	return cmd
+}

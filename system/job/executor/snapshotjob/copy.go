@@ -1,0 +1,114 @@
+package snapshotjob
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/snapshot/manifest"
+	"github.com/forebay/forebay/system/snapshot/repository"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// earlierSnapshots returns the newest snapshots of the directory that have copies in the repository.
+// It ignores imported ones, because only this cluster's own manifests prove what a copy contains.
+func (c *creation) earlierSnapshots(ctx context.Context) (earlier []*proto.DatasetSnapshot, _ error) {
+	for s, err := range admin.For(c.Superuser).Snapshots(ctx, c.dir(), false) {
+		if err != nil {
+			return nil, err
+		}
+
+		if s.Protection == c.Record.Protection && sameRepository(s.Source, c.source) && !s.Source.Imported {
+			earlier = append(earlier, s)
+			slices.SortStableFunc(earlier, func(a, b *proto.DatasetSnapshot) int { return cmp.Compare(b.Created, a.Created) })
+			earlier = earlier[:min(len(earlier), maxEarlier)]
+		}
+	}
+	return earlier, nil
+}
+
+func (it *item) lacksCopy() bool { return it.entry.Copy == nil }
+
+// copyFiles gives files their copies, and returns those whose objects have changed.
+func (c *creation) copyFiles(ctx context.Context, files []*item, earlier []*proto.DatasetSnapshot) ([]*item, error) {
+	for _, it := range files {
+		// A file system's fingerprint can be forged. With the live file's cache key, a user who
+		// controls the repository could then feed other bytes to that file's readers.
+		if ufs.IsPOSIX(c.repo.Store) && !c.Spec.Snapshot.Superuser && it.status.Owner != c.Owner.User {
+			it.entry.Inode, it.entry.Version, it.entry.BlockSize = 0, 0, 0
+		}
+	}
+
+	for _, s := range earlier {
+		if err := c.reuseCopies(ctx, files, s); err != nil {
+			return nil, err
+		}
+		files = filter(files, (*item).lacksCopy)
+	}
+
+	names := c.repo.NewCopyNames(len(files))
+	err := repository.ForEach(ctx, c.Host, len(files), func(i int) error { return c.copyFile(ctx, files[i], names[i]) })
+	return filter(files, (*item).lacksCopy), err
+}
+
+// reuseCopies gives files the intact copies that an earlier snapshot has of their content.
+func (c *creation) reuseCopies(ctx context.Context, files []*item, earlier *proto.DatasetSnapshot) error {
+	var unchanged []*item
+	var names [][]byte
+	var copies []ufs.ObjectVersion
+	tree := c.repo.Tree(earlier.Source.Root)
+	for _, it := range files {
+		old, err := tree.Get(ctx, it.path)
+		if repository.IsDamage(err) {
+			break
+		} else if err != nil {
+			return err
+		}
+
+		if old != nil && len(old.Copy) > 0 && manifest.SameContent(old.ManifestEntry, it.entry) {
+			f := snapshot.FileRef(earlier.Source, old)
+			unchanged = append(unchanged, it)
+			names = append(names, old.Copy)
+			copies = append(copies, ufs.ObjectVersion{Path: f.UfsPath, Fingerprint: f.Fingerprint, Size: f.Length})
+		}
+	}
+
+	found, err := c.repo.Current(ctx, c.repo.Store, copies)
+	if err != nil {
+		return err
+	}
+
+	for i, it := range unchanged {
+		if copies[i].Matches(found[i]) {
+			it.entry.Copy, it.entry.CopyFingerprint = names[i], copies[i].Fingerprint
+		}
+	}
+	return nil
+}
+
+// copyFile copies a file, unless its object has changed.
+func (c *creation) copyFile(ctx context.Context, it *item, name []byte) (err error) {
+	var from ufs.Store
+	if mount := uint64(it.status.MountID); mount != c.source.RepositoryMount {
+		from, err = c.store(ctx, mount)
+		if err != nil {
+			return err
+		}
+	}
+
+	fingerprint, err := c.repo.PutCopy(ctx, name, from, it.object())
+	if dfs.IsKind(err, dfs.Stale) {
+		return nil
+	} else if err != nil {
+		return c.errorf(dfs.KindOf(err), c.absolute(it.path), "it could not be copied: %v", err)
+	}
+
+	it.entry.Copy, it.entry.CopyFingerprint = name, fingerprint
+	it.copied = true
+	c.Count(&proto.JobCounts{Bytes: it.entry.Length})
+	return nil
+}

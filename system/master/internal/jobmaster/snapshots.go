@@ -1,0 +1,303 @@
+package jobmaster
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/snapshot/repository"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// checkSnapshotJob is CheckJob for a job that manages a dataset snapshot. It sets the fields of spec
+// that executors must not take from the submitter.
+func (v *Validator) checkSnapshotJob(
+	ctx context.Context, spec *proto.JobSpec, owner *proto.Identity,
+) ([]*proto.JobRoot, error) {
+	s := spec.Snapshot
+	s.Superuser = rpc.IdentityFromProto(owner).Superuser(v.Superuser)
+	s.Source = &proto.SnapshotSource{Id: v.Host.Rand().Uint64() | 1}
+	if err := checkSnapshotOptions(spec, rpc.IdentityFromProto(owner)); err != nil {
+		return nil, err
+	}
+
+	interval := time.Duration(0)
+	if spec.Kind == job.RemoveSnapshot { // It must work while the store is down.
+		interval = dfs.SyncNever
+	}
+
+	dir, err := v.directory(ctx, spec.Paths[0], owner, interval)
+	if err != nil {
+		return nil, dfs.Wrap(err, spec.Kind, spec.Paths[0])
+	}
+	spec.Paths[0] = string(dir.Path)
+
+	switch spec.Kind {
+	case job.RemoveSnapshot:
+		err = v.chooseRemoved(spec, dir.Path, owner)
+	case job.PruneSnapshots:
+		err = v.chooseRepository(spec, dir, owner)
+	default:
+		err = v.checkNewSnapshot(ctx, spec, dir, owner)
+	}
+	return []*proto.JobRoot{{Path: string(dir.Path)}}, err
+}
+
+func checkSnapshotOptions(spec *proto.JobSpec, who dfs.Identity) error {
+	s, op := spec.Snapshot, spec.Kind
+	named := op != job.PruneSnapshots || s.Name != ""
+	usesStored := op == job.ImportSnapshot || (op == job.PruneSnapshots && named)
+	switch {
+	case named && (ufs.WhyUnmappable(s.Name) != "" || strings.EqualFold(s.Name, ufs.SnapshotRepository)):
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "%.300q cannot name a snapshot: want a file name such as v1", s.Name)
+	case s.GetMode()&^0o444 != 0:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "mode %04o: want only read permissions, as in 0440", s.GetMode())
+	case len(s.Digest) > 0 && !usesStored:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "a digest only selects among stored snapshots with one name")
+	case s.Superuser:
+	case usesStored || s.Owner != "":
+		return dfs.Errorf(dfs.PermissionDenied, op, "",
+			"only the superuser may import or remove a stored snapshot, or choose an owner")
+	case s.Group != "" && !who.MemberOf(s.Group):
+		return dfs.Errorf(dfs.PermissionDenied, op, "", "user %q is not in the group %.300q", who.User, s.Group)
+	}
+
+	return cmp.Or(
+		dfs.CheckSize("the owner's name", len(s.Owner), dfs.MaxUserBytes),
+		dfs.CheckSize("the group's name", len(s.Group), dfs.MaxUserBytes))
+}
+
+// directory returns the directory of an under store to which a path leads.
+func (v *Validator) directory(
+	ctx context.Context, text string, who *proto.Identity, interval time.Duration,
+) (*dfs.FileStatus, error) {
+	const op = "find directory"
+	p, err := dfs.ParsePath(text)
+	if err != nil {
+		return nil, err
+	}
+
+	for range maxUnloadedLinks {
+		s, failed := v.paths.Stat(ctx, string(p), who, interval) // It may load a link.
+		to, err := v.paths.RealPath(ctx, p, who, true)
+		switch {
+		case err != nil:
+			return nil, err
+		case to != p:
+			p = to
+		case v.State.Snapshots().IsVirtual(p):
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, text, "it is in a dataset snapshot: name a live directory")
+		case failed != nil:
+			return nil, failed
+		case !s.IsDir():
+			return nil, dfs.Errorf(dfs.NotDirectory, op, text, "only directories have dataset snapshots")
+		case s.MountID == 0:
+			return nil, dfs.Errorf(dfs.InvalidArgument, op, text, "no under store is mounted there")
+		default:
+			return s, nil
+		}
+	}
+	return nil, dfs.Errorf(dfs.Unavailable, op, text, "it has more symbolic links than can be loaded at once: retry")
+}
+
+func (v *Validator) checkPermission(who *proto.Identity, perm uint32, op string, dir dfs.Path) error {
+	_, _, err := v.Authorize(v.RequestFor(who), perm|namespace.PermSearch, op, dir)
+	return err
+}
+
+// chooseRemoved fixes the snapshot's ID, so that a delayed job spares a successor with its name.
+func (v *Validator) chooseRemoved(spec *proto.JobSpec, dir dfs.Path, owner *proto.Identity) error {
+	if err := v.checkPermission(owner, 0, spec.Kind, dir); err != nil {
+		return err
+	}
+
+	record := v.State.Snapshots().Get(dir, spec.Snapshot.Name)
+	if record == nil {
+		return namespace.ErrNoSnapshot(spec.Kind, dir, spec.Snapshot.Name)
+	}
+	spec.Snapshot.Source.Id = record.Source.Id
+	return nil
+}
+
+func (v *Validator) checkNewSnapshot(
+	ctx context.Context, spec *proto.JobSpec, dir *dfs.FileStatus, owner *proto.Identity,
+) error {
+	s := spec.Snapshot
+	s.Group = cmp.Or(s.Group, dir.Group)
+	s.Source.DataMount, s.Source.DataDir = uint64(dir.MountID), dir.UfsPath
+	if err := v.checkPermission(owner, namespace.PermRead, spec.Kind, dir.Path); err != nil {
+		return err
+	}
+
+	root, err := dfs.ParsePath(string(dir.Path.Join(snapshot.DirName).Join(s.Name)))
+	if err != nil {
+		return err
+	}
+	if v.State.Snapshots().Get(dir.Path, s.Name) != nil {
+		return dfs.Errorf(dfs.AlreadyExists, spec.Kind, string(root),
+			"a dataset snapshot has this name: choose another one, or run 'forebay snapshot rm' first")
+	}
+
+	if spec.Kind == job.CreateSnapshot { // An import fails just as early by itself.
+		if _, err := v.paths.Stat(ctx, string(root), owner, 0); err == nil {
+			return dfs.Errorf(dfs.AlreadyExists, spec.Kind, string(root), "the path exists: choose another name")
+		}
+	}
+
+	if s.Repository != "" {
+		dir, err = v.directory(ctx, s.Repository, owner, 0)
+		if err != nil {
+			return err
+		}
+	}
+	return v.chooseRepository(spec, dir, owner)
+}
+
+// chooseRepository makes the job use the repository in dir, if it may.
+func (v *Validator) chooseRepository(spec *proto.JobSpec, dir *dfs.FileStatus, owner *proto.Identity) error {
+	s := spec.Snapshot
+	s.Repository = string(dir.Path)
+	s.Source.RepositoryMount = uint64(dir.MountID)
+	s.Source.RepositoryDir = ufs.Join(dir.UfsPath, ufs.SnapshotRepository)
+	if spec.Kind == job.ImportSnapshot {
+		return nil
+	}
+
+	err := v.checkPermission(owner, namespace.PermWrite, spec.Kind, dir.Path)
+	if mount, _ := v.State.Mounts().Resolve(dir.Path); mount != nil && mount.ReadOnly {
+		err = dfs.Errorf(dfs.ReadOnly, spec.Kind, s.Repository, "the mount at %s is read-only", mount.Path)
+	}
+	if err != nil && spec.Kind == job.CreateSnapshot {
+		return dfs.Errorf(dfs.KindOf(err), spec.Kind, s.Repository,
+			"%s: name a directory that you can write to with --manifest-to or --copy-to", dfs.DetailOf(err))
+	}
+	return err
+}
+
+// repositoryIn returns the repository of a directory, or NotFound if that has no under store.
+func (v *Validator) repositoryIn(ctx context.Context, dir dfs.Path) (*repository.Repository, error) {
+	at, err := v.stores.Locate(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if at.Store == nil {
+		return nil, dfs.Errorf(dfs.NotFound, "open repository", string(dir), "no under store is mounted there")
+	}
+	return &repository.Repository{Host: v.Host, Store: at.Store, Dir: ufs.Join(at.Rel, ufs.SnapshotRepository)}, nil
+}
+
+// storedPage is the number of descriptors that one call of StoredSnapshots reads.
+const storedPage = 50
+
+// StoredSnapshots implements the ListStoredSnapshots RPC.
+func (v *Validator) StoredSnapshots(
+	ctx context.Context, r *proto.ListStoredSnapshotsRequest,
+) (*proto.ListStoredSnapshotsResponse, error) {
+	if !rpc.IdentityFromProto(r.Identity).Superuser(v.Superuser) {
+		return nil, dfs.Errorf(dfs.PermissionDenied, "list stored dataset snapshots", r.Path, "only the superuser may")
+	}
+
+	dir, err := v.directory(ctx, r.Path, r.Identity, 0)
+	if err != nil {
+		return nil, err
+	}
+	repo, err := v.repositoryIn(ctx, dir.Path)
+	if err != nil {
+		return nil, err
+	}
+
+	page := &proto.ListStoredSnapshotsResponse{}
+	for s, err := range repo.Descriptors(ctx, r.After) {
+		if err != nil {
+			return nil, err
+		}
+
+		page.Snapshots = append(page.Snapshots, s)
+		if len(page.Snapshots) == storedPage {
+			page.Next = repository.Key(s.Snapshot)
+			break
+		}
+	}
+	return page, nil
+}
+
+// Limits of SnapshotProblems.
+const (
+	checkedSnapshots     = 64
+	snapshotCheckTimeout = 5 * time.Second
+)
+
+// SnapshotProblems describes the dataset snapshots whose removal has stopped, and those that a
+// healthy store has lost. If there are many, it looks for a random sample of them.
+func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthyMounts []uint64) []string {
+	ctx, cancel := v.Host.WithTimeout(ctx, snapshotCheckTimeout)
+	defer cancel()
+
+	var removing, sample []*proto.DatasetSnapshot
+	for _, s := range v.State.Snapshots().All() {
+		if s.Removing {
+			removing = append(removing, s)
+		} else if slices.Contains(healthyMounts, s.Source.RepositoryMount) {
+			sample = append(sample, s)
+		}
+	}
+
+	v.Host.Rand().Shuffle(len(sample), func(i, j int) { sample[i], sample[j] = sample[j], sample[i] })
+	problems := make([]string, min(len(sample), checkedSnapshots))
+	stopped := jobs.stoppedRemovals(ctx, removing[:min(len(removing), checkedSnapshots)])
+	_ = repository.ForEach(ctx, v.Host, len(problems), func(i int) error { // A timeout only shrinks the sample.
+		err := v.checkStored(ctx, sample[i])
+		now := v.State.Snapshots().Containing(snapshot.Root(sample[i]))
+		if repository.IsDamage(err) && now != nil && !now.Removing {
+			problems[i] = fmt.Sprintf("the repository of the dataset snapshot %s is damaged (%v): "+
+				"restore the object, or run 'forebay snapshot rm'", snapshot.Root(now), err)
+		}
+		return nil
+	})
+
+	slices.Sort(problems)
+	return append(stopped, slices.DeleteFunc(problems, func(text string) bool { return text == "" })...)
+}
+
+func (v *Validator) checkStored(ctx context.Context, s *proto.DatasetSnapshot) error {
+	repo, err := v.repositoryIn(ctx, dfs.Path(s.Repository))
+	if err != nil {
+		return err
+	}
+	if _, err := repo.Chunk(ctx, s.Source.Root); err != nil {
+		return err
+	}
+
+	if s.Source.Imported { // Its descriptor has the creator's ID.
+		_, err = repo.Named(ctx, s.Name, s.Source.Root.Digest)
+	} else {
+		_, err = repo.Descriptor(ctx, s)
+	}
+	return err
+}
+
+// stoppedRemovals describes those of the snapshots that no job is removing.
+func (j *Service) stoppedRemovals(ctx context.Context, removing []*proto.DatasetSnapshot) (problems []string) {
+	for _, s := range removing {
+		_ = j.With(ctx, func(_ time.Time, all *job.Scheduler) error { // Other checks report a failing leader.
+			active, _ := all.List(false, 0, 1, func(one *proto.Job) bool {
+				return one.Spec.GetSnapshot().GetSource().GetId() == s.Source.Id
+			})
+			if len(active) == 0 && j.State.Snapshots().Containing(snapshot.Root(s)).GetRemoving() {
+				problems = append(problems, fmt.Sprintf("the removal of a dataset snapshot has stopped: "+
+					"run 'forebay snapshot rm %s %s' again", s.Directory, s.Name))
+			}
+			return nil
+		})
+	}
+	return problems
+}

@@ -1,0 +1,210 @@
+package repository
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/snapshot/manifest"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// Limits of one call of Verify. The bytes bound its response too.
+const (
+	verifyEntries = 4000
+	verifyBytes   = 1 << 20
+	verifyTime    = 5 * time.Second // for reading the manifest
+	damageBytes   = 100             // the size of a SnapshotDamage without its path and version
+)
+
+// fileSet is a list of files with the objects that they need.
+type fileSet struct {
+	paths   []string
+	objects []ufs.ObjectVersion
+}
+
+// Verify checks a part of a snapshot that begins at the path from: its chunks, its copies, and the
+// objects in the store that data returns. If data is nil, it checks only the repository.
+func (r *Repository) Verify(
+	ctx context.Context, source *proto.SnapshotSource, from string, data func() (ufs.Store, error),
+) (*proto.VerifySnapshotResponse, error) {
+	v := &verification{Repository: r, source: source, out: &proto.VerifySnapshotResponse{}}
+	if err := v.collect(ctx, from); err != nil {
+		return nil, err
+	}
+	if err := v.checkCurrent(ctx, r.Store, v.copies, "copy"); err != nil {
+		return nil, err
+	}
+
+	if data != nil && len(v.current.paths)+len(v.versions.paths) > 0 {
+		store, err := data()
+		if err != nil {
+			return nil, err
+		}
+		if err := cmp.Or(v.checkCurrent(ctx, store, v.current, "object"), v.checkVersions(ctx, store)); err != nil {
+			return nil, err
+		}
+	}
+	return v.out, nil
+}
+
+type verification struct {
+	*Repository
+	source                    *proto.SnapshotSource
+	out                       *proto.VerifySnapshotResponse
+	copies, current, versions fileSet
+}
+
+func (v *verification) report(kind proto.SnapshotDamage_Kind, path, detail string) {
+	v.out.Damage = append(v.out.Damage, &proto.SnapshotDamage{Kind: kind, Path: path, Detail: detail})
+}
+
+func (v *verification) collect(ctx context.Context, from string) error {
+	until := v.Host.Now().Add(verifyTime)
+	entries, size := 0, 0
+	for e, err := range v.Tree(v.source.Root).Salvage(ctx, from) {
+		if entries == verifyEntries || size >= verifyBytes || (entries > 0 && v.Host.Now().After(until)) {
+			v.out.Next = e.Path
+			break
+		}
+
+		entries++
+		size += damageBytes + len(e.Path) + len(e.GetObjectVersion())
+		switch {
+		case IsDamage(err):
+			size += len(err.Error())
+			v.report(proto.SnapshotDamage_MANIFEST, e.Path, err.Error())
+		case err != nil:
+			return err
+		case e.Type != proto.FileType_FILE_TYPE_DIRECTORY:
+			v.add(e)
+		}
+	}
+	return nil
+}
+
+func (v *verification) add(e *manifest.Entry) {
+	v.out.Files++
+	if e.Length == 0 {
+		return
+	}
+
+	set := &v.current
+	if len(e.Copy) > 0 {
+		set = &v.copies
+	} else if e.ObjectVersion != "" {
+		set = &v.versions
+	}
+
+	f := snapshot.FileRef(v.source, e)
+	set.paths = append(set.paths, e.Path)
+	set.objects = append(set.objects,
+		ufs.ObjectVersion{Path: f.UfsPath, Fingerprint: f.Fingerprint, Size: f.Length, ID: e.ObjectVersion})
+}
+
+func (v *verification) checkVersions(ctx context.Context, store ufs.Store) error {
+	ids, err := ufs.FindVersions(ctx, store, v.versions.objects)
+	for i, id := range ids {
+		if id == "" {
+			v.report(proto.SnapshotDamage_GONE, v.versions.paths[i],
+				"the store no longer has object version "+v.versions.objects[i].ID)
+		}
+	}
+	return err
+}
+
+func (v *verification) checkCurrent(ctx context.Context, store ufs.Store, set fileSet, what string) error {
+	found, err := v.Current(ctx, store, set.objects)
+	if err != nil {
+		return err
+	}
+
+	for i, now := range found {
+		if now.Fingerprint == "" {
+			v.report(proto.SnapshotDamage_GONE, set.paths[i], "its "+what+" was removed")
+		} else if !set.objects[i].Matches(now) {
+			v.report(proto.SnapshotDamage_CHANGED, set.paths[i], "its "+what+" was overwritten")
+		}
+	}
+	return nil
+}
+
+// Current returns the fingerprints and sizes that the paths of objects have in store now, or zeros.
+// In an object store, adjacent keys share a request.
+func (r *Repository) Current(
+	ctx context.Context, store ufs.Store, objects []ufs.ObjectVersion,
+) ([]ufs.ObjectVersion, error) {
+	found := make([]ufs.ObjectVersion, len(objects))
+	rest := make([]int, len(objects))
+	for i := range rest {
+		rest[i] = i
+	}
+
+	if ufs.Supports[ufs.KeyLister](store) && len(objects) > 1 {
+		slices.SortFunc(rest, func(a, b int) int { return cmp.Compare(objects[a].Path, objects[b].Path) })
+		var err error
+		rest, err = r.listCurrent(ctx, store, objects, rest, found)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	return found, ForEach(ctx, r.Host, len(rest), func(i int) error {
+		if err := r.pace(ctx, 0, 1); err != nil {
+			return err
+		}
+
+		e, err := ufs.StatAs(ctx, store, objects[rest[i]].Path, false)
+		if IsMissing(err) {
+			return nil
+		}
+		found[rest[i]] = ufs.ObjectVersion{Fingerprint: e.Fingerprint, Size: e.Size}
+		return err
+	})
+}
+
+// maxListings limits the listings of one call of Current. Objects that need more are so scattered
+// that concurrent requests for each are faster.
+const maxListings = 32
+
+// listCurrent fills found from listings. order has the indexes of objects by ascending path. It
+// returns those that remain, which include the object after which each page starts.
+func (r *Repository) listCurrent(
+	ctx context.Context, store ufs.Store, objects []ufs.ObjectVersion, order []int, found []ufs.ObjectVersion,
+) (rest []int, _ error) {
+	dir, _ := ufs.Split(objects[order[0]].Path)
+	for last, _ := ufs.Split(objects[order[len(order)-1]].Path); !ufs.Inside(dir, last); {
+		dir, _ = ufs.Split(dir)
+	}
+	next := func() string { return strings.TrimPrefix(objects[order[0]].Path, dir+"/") }
+
+	for n := 0; n < maxListings && len(order) > 1; n++ {
+		if err := r.pace(ctx, 0, 1); err != nil {
+			return nil, err
+		}
+
+		after := next()
+		page, more, err := ufs.ListKeys(ctx, store, dir, after, "")
+		if err != nil && !IsMissing(err) {
+			return nil, err
+		}
+
+		for ; len(order) > 0; order = order[1:] {
+			at, ok := slices.BinarySearchFunc(page, next(), func(e ufs.Entry, key string) int {
+				return cmp.Compare(e.Name, key)
+			})
+			if ok {
+				found[order[0]] = ufs.ObjectVersion{Fingerprint: page[at].Fingerprint, Size: page[at].Size}
+			} else if next() == after {
+				rest = append(rest, order[0])
+			} else if more && at == len(page) {
+				break
+			}
+		}
+	}
+	return append(rest, order...), nil
+}
