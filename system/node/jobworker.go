@@ -77,7 +77,7 @@ func StartJobWorker(h host.Host, cfg *config.Config, log *slog.Logger) (_ *JobWo
 
 type openStoreFunc = func(context.Context, dfs.MountID) (ufs.Store, func(), error)
 
-// openForTask returns an executor.Config.OpenStore that opens a store anew for each task.
+// openForTask returns an executor.Config.OpenStore that opens a store for each task.
 func openForTask(c *client.Client, stores *storeOpener) openStoreFunc {
 	return func(ctx context.Context, id dfs.MountID) (ufs.Store, func(), error) {
 		m, err := jobclient.For(c).Mount(ctx, id)

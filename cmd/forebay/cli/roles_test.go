@@ -214,6 +214,8 @@ func TestRolesStopAndComeBack(t *testing.T) {
 			[]step{
 				{line: "job watch " + id, has: "1 of 1 files done"},
 				{line: "fs cat /copy" + id, out: "by the worker alone"},
+				{line: "fs mkdir /made" + id},
+				{line: "snapshot create /made" + id + " v1", has: "sha256:"},
 			})
 
 		if code := j.end(); code != exitOK {

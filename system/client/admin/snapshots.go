@@ -45,8 +45,8 @@ func (o SnapshotOptions) Job(kind string, dir dfs.Path, name string) *pb.JobSpec
 	}
 }
 
-// CreateSnapshot creates dir/.snapshot/name. Like the next three methods, it submits a job and waits
-// for it. The job continues if ctx ends.
+// CreateSnapshot creates dir/.snapshot/name. Like the next three methods, it submits a job and
+// waits for it. The job continues if ctx ends.
 func (c *Client) CreateSnapshot(ctx context.Context, dir dfs.Path, name string, o SnapshotOptions) (*SnapshotInfo, error) {
 	j, err := c.runSnapshotJob(ctx, o.Job(job.CreateSnapshot, dir, name))
 	return DescribeSnapshotJob(j), err
@@ -219,8 +219,8 @@ func describeChange(c manifest.Change) SnapshotChange {
 	return SnapshotChange{Change: what, Path: e.Path, Directory: e.Type == pb.FileType_FILE_TYPE_DIRECTORY}
 }
 
-// VerifySnapshot has workers compare a dataset snapshot with the under stores, and yields the result
-// for one part after another. An error ends the sequence.
+// VerifySnapshot has workers compare a dataset snapshot with the under stores, and yields the
+// result for one part after another. An error ends the sequence.
 func (c *Client) VerifySnapshot(
 	ctx context.Context, dir dfs.Path, name string,
 ) iter.Seq2[*pb.VerifySnapshotResponse, error] {

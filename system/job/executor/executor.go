@@ -46,8 +46,8 @@ type Config struct {
 	Host   host.Host
 	Client *client.Client // a superuser's client, which the caller closes
 	Name   string         // identifies the executor in logs
-	// OpenStore returns the store of an under-store mount, and a function that releases it. Only the
-	// jobs for dataset snapshots use it.
+	// OpenStore returns the store of an under-store mount, and a function that releases it. Only
+	// the jobs for dataset snapshots use it.
 	OpenStore func(context.Context, dfs.MountID) (ufs.Store, func(), error)
 
 	Tasks  int           // concurrent tasks; default 4

@@ -1,6 +1,7 @@
 package repository
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -32,7 +33,7 @@ var lockName = regexp.MustCompile(`^(create|sweep)-[0-9a-f]{16}$`)
 
 // LockState lets another process continue to hold a lock. The zero value is a lock not yet taken.
 type LockState struct {
-	Token   string    // the content of the lock's object, which differs if it was created again
+	Token   []byte    // the content of the lock's object, which differs if it was created again
 	Stored  time.Time // the last renewal, by the store's clock
 	Renewed time.Time // the last renewal, by the holder's clock
 	// Lost is set if the lock has had a gap, in which the other side may have run.
@@ -58,7 +59,8 @@ func (r *Repository) newLock(kind string, id uint64, state *LockState) *Lock {
 	return &Lock{r: r, kind: kind, name: name, busy: host.NewMutex(r.Host), state: state}
 }
 
-// Renew takes or renews the lock. If it then has not been Lost, it has been held since it was taken.
+// Renew takes or renews the lock. If it then has not been Lost, it has been held since it was
+// taken.
 func (l *Lock) Renew(ctx context.Context) error {
 	_, err := l.renewAfter(ctx, 0)
 	return err
@@ -101,8 +103,8 @@ func (l *Lock) write(ctx context.Context) error {
 		return err
 	}
 
-	gap := state.Token != "" && (state.Token != string(token) || e.ModTime.Sub(state.Stored) > lockTrust)
-	*state = LockState{Token: string(token), Stored: e.ModTime, Renewed: began, Lost: state.Lost || gap}
+	gap := !state.Renewed.IsZero() && (!bytes.Equal(state.Token, token) || e.ModTime.Sub(state.Stored) > lockTrust)
+	*state = LockState{Token: token, Stored: e.ModTime, Renewed: began, Lost: state.Lost || gap}
 	return nil
 }
 

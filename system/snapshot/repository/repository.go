@@ -1,6 +1,6 @@
 // Package repository reads and writes the under-store directories that hold dataset snapshots, as
-// docs/reference/snapshot-repository.md specifies. It trusts nothing that it finds there, and checks
-// no permissions. Job executors write repositories, and masters and workers inspect them.
+// docs/reference/snapshot-repository.md specifies. It trusts nothing that it finds there, and
+// checks no permissions. Job executors write repositories, and masters and workers inspect them.
 package repository
 
 import (
@@ -156,13 +156,13 @@ func (r *Repository) Chunk(ctx context.Context, ref *proto.ManifestRef) (*manife
 }
 
 // Tree returns a manifest for reading in the order of keys. It keeps the last chunk of each level,
-// and is not safe for concurrent use. The chunks in unstored need not be in the repository.
-func (r *Repository) Tree(root *proto.ManifestRef, unstored ...*manifest.Chunk) manifest.Tree {
+// and is not safe for concurrent use. The chunks in pending need not be in the repository.
+func (r *Repository) Tree(root *proto.ManifestRef, pending ...*manifest.Chunk) manifest.Tree {
 	last := map[uint32]*manifest.Chunk{}
 	load := func(ctx context.Context, ref *proto.ManifestRef, _ []byte) (*manifest.Chunk, error) {
 		matches := func(c *manifest.Chunk) bool { return c != nil && bytes.Equal(c.Ref().Digest, ref.Digest) }
-		if i := slices.IndexFunc(unstored, matches); i >= 0 {
-			return unstored[i], nil
+		if i := slices.IndexFunc(pending, matches); i >= 0 {
+			return pending[i], nil
 		}
 
 		var err error
@@ -206,7 +206,7 @@ func (r *Repository) PutCopy(ctx context.Context, name []byte, from ufs.Store, o
 	}
 
 	whole := ufs.Extent{Path: o.Path, Fingerprint: o.Fingerprint, Length: o.Size, Last: true}
-	options, err := copyOptions(ctx, from, whole)
+	options, err := checkOriginal(ctx, from, whole)
 	if err != nil {
 		return "", err
 	}
@@ -223,6 +223,10 @@ func (r *Repository) PutCopy(ctx context.Context, name []byte, from ufs.Store, o
 	} else {
 		err = ufs.Transfer(ctx, paced, from, whole)
 	}
+
+	if err == nil && ufs.IsPOSIX(from) { // A file can change while it is open.
+		_, err = checkOriginal(ctx, from, whole)
+	}
 	if err != nil {
 		return "", err
 	}
@@ -231,7 +235,8 @@ func (r *Repository) PutCopy(ctx context.Context, name []byte, from ufs.Store, o
 	return made.Fingerprint, err
 }
 
-func copyOptions(ctx context.Context, from ufs.Store, whole ufs.Extent) (o ufs.CreateOptions, _ error) {
+// checkOriginal returns the options for an object's copy, or Stale if the object has changed.
+func checkOriginal(ctx context.Context, from ufs.Store, whole ufs.Extent) (o ufs.CreateOptions, _ error) {
 	e, err := ufs.StatAs(ctx, from, whole.Path, false)
 	if err != nil && !IsMissing(err) {
 		return o, err

@@ -18,8 +18,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Limits of a sweep, which then needs about 150 MB. With more than maxMarks objects in use, it reads
-// the manifests several times.
+// Limits of a sweep, which then needs about 150 MB. With more than maxMarks objects in use, it
+// reads the manifests several times.
 const (
 	maxMarks   = 4 << 20
 	maxVisited = 1 << 20
@@ -31,8 +31,8 @@ const (
 type Roots = iter.Seq2[*proto.ManifestRef, error]
 
 // Sweep removes the chunks and copies that neither a descriptor nor roots refers to, and then the
-// repository if it is empty. It returns their number. It removes nothing if a descriptor or manifest
-// is unreadable, and returns Conflict if a snapshot is being created.
+// repository if it is empty. It returns their number. It removes nothing if a descriptor or
+// manifest is unreadable, and returns Conflict if a snapshot is being created.
 func (r *Repository) Sweep(ctx context.Context, roots Roots) (removed int64, err error) {
 	return r.sweep(ctx, roots, maxMarks)
 }

@@ -14,8 +14,16 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// earlierSnapshots returns the newest snapshots of the directory that have copies in the repository.
-// It ignores imported ones, because only this cluster's own manifests prove what a copy contains.
+// A store's writer buffers data, so the concurrent copies of a step are limited to copyingBytes.
+// Each counts with at most writerBytes.
+const (
+	copyingBytes = 256 << 20
+	writerBytes  = 32 << 20
+)
+
+// earlierSnapshots returns the newest snapshots of the directory that have copies in the
+// repository. It ignores imported ones, because only this cluster's own manifests prove what a copy
+// contains.
 func (c *creation) earlierSnapshots(ctx context.Context) (earlier []*proto.DatasetSnapshot, _ error) {
 	for s, err := range admin.For(c.Superuser).Snapshots(ctx, c.dir(), false) {
 		if err != nil {
@@ -39,7 +47,9 @@ func (c *creation) copyFiles(ctx context.Context, files []*item, earlier []*prot
 		// A file system's fingerprint can be forged. With the live file's cache key, a user who
 		// controls the repository could then feed other bytes to that file's readers.
 		if ufs.IsPOSIX(c.repo.Store) && !c.Spec.Snapshot.Superuser && it.status.Owner != c.Owner.User {
-			it.entry.Inode, it.entry.Version, it.entry.BlockSize = 0, 0, 0
+			it.entry.Inode = 0
+			it.entry.Version = 0
+			it.entry.BlockSize = 0
 		}
 	}
 
@@ -99,6 +109,12 @@ func (c *creation) copyFile(ctx context.Context, it *item, name []byte) (err err
 			return err
 		}
 	}
+
+	weight := min(it.entry.Length, writerBytes)
+	if err := c.copying.Acquire(ctx, weight); err != nil {
+		return err
+	}
+	defer c.copying.Release(weight)
 
 	fingerprint, err := c.repo.PutCopy(ctx, name, from, it.object())
 	if dfs.IsKind(err, dfs.Stale) {

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/snapshot/repository"
@@ -19,9 +20,10 @@ import (
 // creation is a step of a job that creates a snapshot.
 type creation struct {
 	*Step
-	source *proto.SnapshotSource
-	repo   *repository.Repository
-	lock   *repository.Lock
+	source  *proto.SnapshotSource
+	repo    *repository.Repository
+	lock    *repository.Lock
+	copying *host.Semaphore // of copyingBytes
 }
 
 func (s *Step) create(ctx context.Context) error {
@@ -32,8 +34,9 @@ func (s *Step) create(ctx context.Context) error {
 	}
 
 	c := &creation{Step: s, source: source, repo: repo, lock: repo.CreationLock(source.Id, &s.Lock)}
+	c.copying = host.NewSemaphore(s.Host, copyingBytes)
 	err = c.runPhase(ctx)
-	if err != nil && ctx.Err() == nil && !s.Retries(err) && s.Lock.Token != "" {
+	if err != nil && ctx.Err() == nil && !s.Retries(err) && !s.Lock.Renewed.IsZero() {
 		c.abandon(ctx)
 	}
 	return err
@@ -69,22 +72,34 @@ func (c *creation) start(ctx context.Context) (err error) {
 		return err
 	}
 
-	place, err := c.Client.Stat(ctx, c.Record.Repository, client.WithoutSync())
-	if err == nil && place.Persist != dfs.Persisted && ufs.IsPOSIX(c.repo.Store) {
-		_, err = c.Client.Persist(ctx, c.Record.Repository, true)
+	place := dfs.Path(c.Record.Repository)
+	err = c.persistDirectory(ctx, place)
+	if err == nil {
+		err = c.lock.Renew(ctx)
 	}
-	if err != nil {
-		return err
-	}
-
-	err = c.lock.Renew(ctx)
 	if dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.PermissionDenied) {
-		return c.errorf(dfs.KindOf(err), place.Path,
+		return c.errorf(dfs.KindOf(err), place,
 			"its under store rejects writes: name another place with --manifest-to or --copy-to (%v)", err)
 	}
 
 	c.Phase = syncing
 	return err
+}
+
+// persistDirectory creates a directory that only the namespace has in the repository's file system.
+func (c *creation) persistDirectory(ctx context.Context, dir dfs.Path) error {
+	s, err := c.Client.Stat(ctx, string(dir), client.WithoutSync())
+	if err != nil || s.Persist == dfs.Persisted || s.UfsPath == "" || !ufs.IsPOSIX(c.repo.Store) {
+		return err
+	}
+	if !s.IsDir() || uint64(s.MountID) != c.source.RepositoryMount {
+		return c.errorf(dfs.Conflict, dir, "the directory was replaced: create the snapshot again")
+	}
+
+	if err := c.persistDirectory(ctx, dir.Parent()); err != nil {
+		return err
+	}
+	return c.repo.Store.Mkdir(ctx, s.UfsPath, ufs.Attributes{Mode: s.PlainMode(), Owner: s.Owner, Group: s.Group})
 }
 
 func (c *creation) chooseProtection(ctx context.Context) (p proto.SnapshotProtection, _ error) {
@@ -143,6 +158,7 @@ func (c *creation) syncTree(ctx context.Context) error {
 			return err
 		}
 	}
+
 	if step.SkippedCount > int64(len(step.Skipped)) {
 		return c.errorf(dfs.Unavailable, c.dir(), "%d directories could not be listed: retry", step.SkippedCount)
 	}
@@ -203,8 +219,8 @@ func (c *creation) startOver(ctx context.Context) error {
 	return c.repo.RemoveDescriptor(ctx, c.Record)
 }
 
-// describe writes the descriptor. If the lock has held until after that, nothing has been swept, and
-// nothing will be.
+// describe writes the descriptor. If the lock has held until after that, nothing has been swept,
+// and nothing will be.
 func (c *creation) describe(ctx context.Context) error {
 	c.Phase = locking
 	if err := c.lock.Renew(ctx); err != nil || c.Lock.Lost {

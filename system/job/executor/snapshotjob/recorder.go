@@ -184,9 +184,9 @@ func (r *recorder) subdirectories(dir, after string, n int) ([]string, error) {
 		return nil, err
 	}
 
-	var unstored []*manifest.Chunk
+	var pending []*manifest.Chunk
 	fork, err := manifest.NewBuilder(r.builder.Checkpoint(), func(c *manifest.Chunk) error {
-		unstored = append(unstored, c)
+		pending = append(pending, c)
 		return nil
 	})
 	if err != nil {
@@ -198,7 +198,7 @@ func (r *recorder) subdirectories(dir, after string, n int) ([]string, error) {
 		return nil, err
 	}
 
-	names, err := r.repo.Tree(root, unstored...).Subdirectories(r.ctx, dir, after, n)
+	names, err := r.repo.Tree(root, pending...).Subdirectories(r.ctx, dir, after, n)
 	if repository.IsDamage(err) {
 		return nil, errSwept
 	}

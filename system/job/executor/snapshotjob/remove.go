@@ -34,7 +34,11 @@ func (s *Step) remove(ctx context.Context) (err error) {
 	}
 
 	s.Phase = finished
-	if err := s.sweep(ctx, s.Record.Source); err != nil {
+	err = s.sweep(ctx, s.Record.Source)
+	if repository.IsDamage(err) { // Another removal may have swept a manifest that this one was reading.
+		err = s.sweep(ctx, s.Record.Source)
+	}
+	if err != nil {
 		s.warnUnswept(err)
 	}
 	return ctx.Err()
@@ -107,9 +111,13 @@ func (s *Step) removeStored(ctx context.Context, spec *proto.SnapshotSpec) error
 
 	if slices.ContainsFunc(found, isDamaged) {
 		found = slices.DeleteFunc(found, func(stored *proto.StoredSnapshot) bool { return !isDamaged(stored) })
-	} else if found, err = s.withoutRecords(ctx, found); err != nil {
-		return err
+	} else {
+		found, err = s.withoutRecords(ctx, found)
+		if err != nil {
+			return err
+		}
 	}
+
 	if err := s.checkUnambiguous(found); err != nil {
 		return err
 	}
@@ -155,6 +163,7 @@ func (s *Step) sweep(ctx context.Context, source *proto.SnapshotSource) error {
 			}
 		}
 	})
+
 	s.Count(&proto.JobCounts{Removed: removed})
 	return err
 }

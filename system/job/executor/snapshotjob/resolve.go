@@ -199,7 +199,9 @@ func entryOf(s *dfs.FileStatus) *proto.ManifestEntry {
 
 	e.Type = proto.FileType_FILE_TYPE_FILE
 	e.Length = s.Length
-	e.Inode, e.Version, e.BlockSize = uint64(s.ID), s.Version, s.BlockSize
+	e.Inode = uint64(s.ID)
+	e.Version = s.Version
+	e.BlockSize = s.BlockSize
 	if s.Persist == dfs.Persisted {
 		e.Fingerprint = s.Fingerprint
 	}

@@ -82,7 +82,10 @@ func (w *walker) resume(ctx context.Context) error {
 	}
 
 	for dir, after := at.Dir, ""; ; dir, after = ufs.Split(dir) {
-		if err := w.enterRecorded(ctx, dir, after); err != nil || dir == "" {
+		if err := w.enterRecorded(ctx, dir, after); err != nil {
+			return err
+		}
+		if err := w.leave(ctx, dir); err != nil || dir == "" {
 			return err
 		}
 	}
@@ -138,11 +141,27 @@ func (w *walker) visit(ctx context.Context, dir string, first *jobclient.Page) e
 	}
 	first.Entries = nil
 
-	limit, _ := limitsIn(dir)
-	if err := w.enter(ctx, dir, names); err != nil || len(names) < limit {
+	err = w.enter(ctx, dir, names)
+	if limit, _ := limitsIn(dir); err == nil && len(names) == limit {
+		err = w.enterRecorded(ctx, dir, names[limit-1])
+	}
+	if err != nil || len(names) == 0 {
 		return err
 	}
-	return w.enterRecorded(ctx, dir, names[limit-1])
+	return w.leave(ctx, dir)
+}
+
+// leave looks at a directory again after its subdirectories. If it has become private meanwhile,
+// they may have had files that were never public.
+func (w *walker) leave(ctx context.Context, dir string) error {
+	s, err := w.Client.Stat(ctx, string(w.absolute(dir)), client.WithoutSync())
+	if repository.IsMissing(err) {
+		return nil
+	}
+	if err == nil {
+		narrowAccess(w.Record, s)
+	}
+	return err
 }
 
 // fetch returns a page of a directory, which is empty if the directory has been removed.
@@ -154,8 +173,8 @@ func (w *walker) fetch(ctx context.Context, dir, after string) (*jobclient.Page,
 	return page, err
 }
 
-// listFrom records the entries of dir after a name, and returns the first subdirectories among them.
-// page is the first page, or nil.
+// listFrom records the entries of dir after a name, and returns the first subdirectories among
+// them. page is the first page, or nil.
 func (w *walker) listFrom(ctx context.Context, dir, after string, page *jobclient.Page) (names []string, err error) {
 	limit, _ := limitsIn(dir)
 	for ; ; after, page = page.Next, nil {
@@ -216,8 +235,8 @@ func (w *walker) checkDirectory(page *jobclient.Page) error {
 	return nil
 }
 
-// narrowAccess takes read permission from the snapshot's group, and from others, unless every one of
-// those users may read s.
+// narrowAccess takes read permission from the snapshot's group, and from others, unless every one
+// of those users may read s.
 func narrowAccess(record *proto.DatasetSnapshot, s *dfs.FileStatus) {
 	need := uint32(0o4)
 	if s.IsDir() {

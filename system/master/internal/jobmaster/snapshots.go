@@ -18,8 +18,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// checkSnapshotJob is CheckJob for a job that manages a dataset snapshot. It sets the fields of spec
-// that executors must not take from the submitter.
+// checkSnapshotJob is CheckJob for a job that manages a dataset snapshot. It sets the fields of
+// spec that executors must not take from the submitter.
 func (v *Validator) checkSnapshotJob(
 	ctx context.Context, spec *proto.JobSpec, owner *proto.Identity,
 ) ([]*proto.JobRoot, error) {
@@ -254,6 +254,7 @@ func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthy
 	v.Host.Rand().Shuffle(len(sample), func(i, j int) { sample[i], sample[j] = sample[j], sample[i] })
 	problems := make([]string, min(len(sample), checkedSnapshots))
 	stopped := jobs.stoppedRemovals(ctx, removing[:min(len(removing), checkedSnapshots)])
+
 	_ = repository.ForEach(ctx, v.Host, len(problems), func(i int) error { // A timeout only shrinks the sample.
 		err := v.checkStored(ctx, sample[i])
 		now := v.State.Snapshots().Containing(snapshot.Root(sample[i]))

@@ -54,6 +54,7 @@ func parseMode(text string) (*uint32, error) {
 func (s commands) submits(cmd *cobra.Command, kind string) *jobFlags {
 	f := new(jobFlags)
 	cmd.Flags().BoolVar(&f.detach, "detach", false, "print the job's ID instead of waiting for it")
+
 	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, name []string) error {
 		if err := f.parse(); err != nil {
 			return err
@@ -117,7 +118,8 @@ files, new files that are still being written, and directories named .snapshot a
   forebay snapshot create /nfs/corpus 2027-01 --copy-to /archive --mode 440 --group research`,
 	}
 
-	o, f := s.submits(cmd, job.CreateSnapshot), cmd.Flags()
+	o := s.submits(cmd, job.CreateSnapshot)
+	f := cmd.Flags()
 	s.directoryFlag(cmd, &o.Repository, "manifest-to", "keep the manifest in this `directory` instead of DIR")
 	s.directoryFlag(cmd, &o.copyTo, "copy-to", "keep the manifest and copies of the files in this `directory`")
 	cmd.MarkFlagsMutuallyExclusive("manifest-to", "copy-to")
@@ -143,7 +145,8 @@ sure that the manifest is the one that you expect.`,
   forebay snapshot import /public/laion v1 --from /home/ann --owner ann --digest $DIGEST`,
 	}
 
-	o, f := s.submits(cmd, job.ImportSnapshot), cmd.Flags()
+	o := s.submits(cmd, job.ImportSnapshot)
+	f := cmd.Flags()
 	s.directoryFlag(cmd, &o.Repository, "from", "the `directory` that was given to --manifest-to or --copy-to")
 	f.StringVar(&o.digest, "digest", "", digestUsage)
 	f.StringVar(&o.Owner, "owner", "", "the `user` that owns the snapshot (default: you)")
@@ -163,6 +166,7 @@ Other clusters that have imported the snapshot lose it too. Removing an imported
 repository unchanged.`,
 		Example: "  forebay snapshot rm /data/imagenet v1",
 	}
+
 	s.submits(cmd, job.RemoveSnapshot)
 	return cmd
 }
@@ -178,6 +182,7 @@ With NAME, which only the superuser may give, first remove a stored snapshot tha
 own: one that was removed during an outage of the store, or whose cluster no longer exists.`,
 		Example: "  forebay snapshot prune /archive\n  forebay snapshot prune /archive v1",
 	}
+
 	o := s.submits(cmd, job.PruneSnapshots)
 	cmd.Flags().StringVar(&o.digest, "digest", "", digestUsage)
 	return cmd

@@ -52,7 +52,8 @@ func (s commands) printTable(all []*admin.SnapshotInfo) error {
 		for _, i := range all {
 			files, size := "-", "-"
 			if i.Digest != "" {
-				files, size = fmt.Sprint(i.Files), console.BytesText(i.Bytes, true)
+				files = fmt.Sprint(i.Files)
+				size = console.BytesText(i.Bytes, true)
 			}
 			row(i.Directory, i.Name, i.Created.Format(time.RFC3339), i.Owner, i.Mode, files, size, i.Protection, stateOf(i))
 		}

@@ -1,0 +1,333 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/snapshot/repository"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// snapshotRig manages dataset snapshots of /data.
+type snapshotRig struct {
+	*testCluster
+	api *admin.Client
+}
+
+var (
+	withCopies = admin.SnapshotOptions{Copy: true}
+	slowCopies = admin.SnapshotOptions{Copy: true, MaxRequests: 1000} // takes several steps
+)
+
+func newSnapshotRig(t *testing.T, nodes int, bucket bool, files, perDir int) snapshotRig {
+	b := newTestCluster(t, 5, Config{Masters: nodes, Workers: nodes, Jobs: true, Settings: neverSyncing()})
+	r := snapshotRig{b, admin.For(b.client)}
+	if bucket {
+		b.c.Store.MakeBucket()
+		b.c.Store.KeepVersions()
+	}
+
+	err := b.c.Store.Declare(store.Dataset{Dir: "data/%04d", File: "f%06d", Files: files, PerDir: perDir, Size: 10})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	if bucket { // The root mount was opened as a file system.
+		for i := range nodes {
+			b.c.CrashMaster(i)
+			b.restart(i)
+		}
+		b.advance(10 * time.Second)
+	}
+	return r
+}
+
+func (r snapshotRig) start(name string, o admin.SnapshotOptions) uint64 {
+	r.t.Helper()
+	return r.submitJob(o.Job(job.CreateSnapshot, "/data", name))
+}
+
+func (r snapshotRig) finish(id uint64) *admin.SnapshotInfo {
+	r.t.Helper()
+	j := r.waitForJob(id)
+	if err := admin.SnapshotJobError(j); err != nil {
+		r.t.Fatal(err)
+	}
+	return admin.DescribeSnapshotJob(j)
+}
+
+func (r snapshotRig) create(name string, o admin.SnapshotOptions) *admin.SnapshotInfo {
+	r.t.Helper()
+	return r.finish(r.start(name, o))
+}
+
+func (r snapshotRig) remove(name string) (warnings []string) {
+	r.t.Helper()
+	r.step("remove", func(ctx context.Context) (err error) {
+		warnings, err = r.api.RemoveSnapshot(ctx, "/data", name)
+		return err
+	})
+	return warnings
+}
+
+// awaitFiles waits until an unfinished job has recorded n files.
+func (r snapshotRig) awaitFiles(id uint64, n int64) {
+	r.t.Helper()
+	for j := new(proto.Job); j.Counts.GetDone() < n; {
+		r.step("get job", func(ctx context.Context) (err error) {
+			j, err = r.api.Job(ctx, id)
+			return err
+		})
+		if j.Finished != 0 || len(j.Next.GetCursor()) > 0 {
+			r.t.Fatalf("job = %v, want it running, with a hidden cursor", j)
+		}
+	}
+}
+
+func (r snapshotRig) control(id uint64, action proto.ControlJobRequest_Action) {
+	r.step("control", func(ctx context.Context) error {
+		_, err := r.api.ControlJob(ctx, id, action)
+		return err
+	})
+}
+
+func (r snapshotRig) wantDamage(name string, want ...string) {
+	r.t.Helper()
+	var got []string
+	r.step("verify", func(ctx context.Context) error {
+		for part, err := range r.api.VerifySnapshot(ctx, "/data", name) {
+			if err != nil {
+				return err
+			}
+			for _, d := range part.Damage {
+				got = append(got, d.Kind.String()+" "+d.Path)
+			}
+		}
+		return nil
+	})
+
+	if !slices.Equal(got, want) {
+		r.t.Errorf("damage of %s = %q, want %q", name, got, want)
+	}
+}
+
+func (r snapshotRig) wantNoRepository() {
+	r.t.Helper()
+	if _, err := r.c.Store.Peek("data/" + ufs.SnapshotRepository); err == nil {
+		r.t.Error("the repository remains")
+	}
+}
+
+func (r snapshotRig) wantFailure(id uint64, kind dfs.Kind, text string) {
+	r.t.Helper()
+	if err := admin.SnapshotJobError(r.waitForJob(id)); !dfs.IsKind(err, kind) || !strings.Contains(err.Error(), text) {
+		r.t.Errorf("error = %v, want %v with %q", err, kind, text)
+	}
+}
+
+func (r snapshotRig) wantProblem(text string) {
+	r.t.Helper()
+	var found *proto.CheckStoresResponse
+	r.c.Masters[0].Go("doctor", func() { found, _ = r.c.Master(0).CheckStores(context.Background(), nil) })
+	r.advance(10 * time.Second)
+	if got := found.GetProblems(); len(got) != 1 || !strings.Contains(got[0], text) {
+		r.t.Errorf("problems = %q, want one with %q", got, text)
+	}
+}
+
+// TestSnapshotJobSharesChunks changes one directory of 1,000 between two snapshots of a bucket.
+func TestSnapshotJobSharesChunks(t *testing.T) {
+	r := newSnapshotRig(t, 1, true, 20_000, 20)
+	first := r.create("v1", admin.SnapshotOptions{})
+	if first.Files != 20_000 || first.Directories != 1000 || first.Protection != "versions" {
+		t.Fatalf("first = %+v", first)
+	}
+
+	r.putObjects(7, "data/0500/f010000", "data/0500/new")
+	before := r.c.Store.Counts().Requests
+	second := r.create("v2", admin.SnapshotOptions{})
+	requests := r.c.Store.Counts().Requests - before // This store needs a listing for each directory.
+	t.Logf("%d of %d bytes are new, after %d requests", second.NewManifestBytes, second.ManifestBytes, requests)
+	if second.NewManifestBytes == 0 || second.NewManifestBytes*20 > second.ManifestBytes || requests > 1300 {
+		t.Error("want under 5% new bytes, and at most 1,300 requests")
+	}
+
+	var changes []string
+	r.step("diff", func(ctx context.Context) (failed error) {
+		for c, err := range r.api.DiffSnapshots(ctx, "/data", "v1", "v2") {
+			changes = append(changes, c.Change+" "+c.Path)
+			failed = err
+		}
+		return failed
+	})
+
+	if !slices.Equal(changes, []string{"modified 0500/f010000", "added 0500/new"}) {
+		t.Errorf("changes = %q", changes)
+	}
+
+	r.wantDamage("v1")
+	r.c.Store.ExpireVersions("")
+	r.wantDamage("v1", "GONE 0500/f010000")
+	r.remove("v1")
+	r.wantDamage("v2")
+	r.remove("v2")
+	r.wantNoRepository()
+}
+
+// TestSnapshotJobSurvives kills the leader and all executors, and changes files that the job has
+// synced but not reached. The result must equal that of an undisturbed job. The directory has more
+// subdirectories than a walk remembers.
+func TestSnapshotJobSurvives(t *testing.T) {
+	r := newSnapshotRig(t, 3, false, 9000, 2)
+	id := r.start("v1", slowCopies)
+	r.awaitFiles(id, 1)
+	leader := r.c.Leader()
+	r.c.CrashMaster(leader)
+	for _, w := range r.c.Workers {
+		w.Crash()
+	}
+
+	r.putObjects(7, "data/4499/f008999")
+	r.step("remove", func(ctx context.Context) error { return r.c.Store.On(r.n).Remove(ctx, "data/4499/f008998") })
+	r.restart(leader, 0, 1, 2)
+
+	first := r.finish(id)
+	second := r.create("v2", withCopies)
+	if first.Files != 8999 || first.Digest != second.Digest || second.CopiedBytes+second.NewManifestBytes != 0 {
+		t.Errorf("first = %+v\nsecond = %+v", first, second)
+	}
+	if done := r.waitForJob(id).Counts.Done; done != first.Files {
+		t.Errorf("the job has recorded %d files, so it has started over", done)
+	}
+}
+
+// TestSnapshotJobLosesLock checks that a sweep spares a creation until its lock expires, and that
+// the creation then notices the loss.
+func TestSnapshotJobLosesLock(t *testing.T) {
+	r := newSnapshotRig(t, 1, true, 9000, 9000)
+	prune := admin.SnapshotOptions{}.Job(job.PruneSnapshots, "/data", "")
+	id := r.start("v1", slowCopies)
+	r.awaitFiles(id, 1)
+	r.control(id, proto.ControlJobRequest_PAUSE)
+	r.wantFailure(r.submitJob(prune), dfs.Conflict, "being created")
+
+	r.advance(repository.LockLifetime + time.Minute)
+	r.finish(r.submitJob(prune))
+	r.wantNoRepository()
+
+	r.control(id, proto.ControlJobRequest_RESUME)
+	if got := r.finish(id); got.Files != 9000 || len(got.Warnings) != 1 {
+		t.Errorf("snapshot = %+v, want all files, and a warning of the restart", got)
+	}
+	r.wantDamage("v1")
+}
+
+// TestSnapshotJobEntries checks the entries that need special treatment.
+func TestSnapshotJobEntries(t *testing.T) {
+	r := newSnapshotRig(t, 1, false, 1, 1)
+	c := r.client
+	r.putObjects(1, "data/.snapshot/hourly/f", "outside")
+
+	r.step("write", func(ctx context.Context) error {
+		written := c.WriteFile(ctx, "/data/new/cached", data(1), client.WithWriteType(dfs.WriteMustCache),
+			client.WithParents())
+		_, linked := c.Link(ctx, "/data/new/cached", "/data/link")
+		_, opened := c.Create(ctx, "/data/open")
+		return errors.Join(written, linked, opened, c.Symlink(ctx, "../outside", "/data/leaves"),
+			c.Symlink(ctx, "../link", "/data/new/stays"), c.WriteFile(ctx, "/data/empty", nil),
+			c.Mkdir(ctx, "/pending", client.WithWriteType(dfs.WriteMustCache)))
+	})
+
+	got := r.create("v1", admin.SnapshotOptions{Repository: "/pending"})
+	if got.Files != 6 || got.Skipped != 2 || len(got.Warnings) != 3 || got.Mode != "0444" {
+		t.Errorf("snapshot = %+v", got)
+	}
+	r.wantDamage("v1")
+	r.wantContent("/data/.snapshot/v1/new/stays", data(1))
+
+	r.step("link", func(ctx context.Context) error {
+		_, err := c.Link(ctx, "/outside", "/data/foreign")
+		return err
+	})
+	r.wantFailure(r.start("v2", admin.SnapshotOptions{}), dfs.UnsupportedFeature, "--copy-to")
+	r.wantNoRepository()
+	r.create("v2", withCopies)
+}
+
+// TestSnapshotJobOfUser checks what a user who does not own the files may do.
+func TestSnapshotJobOfUser(t *testing.T) {
+	r := newSnapshotRig(t, 1, false, 1, 1)
+	const file = "/0000/f000000"
+	ann := r.client.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
+	create := func() uint64 { return r.submitJobAs(ann, withCopies.Job(job.CreateSnapshot, "/data", "v1")) }
+	chmod := func(name string, mode uint32) {
+		r.step("chmod", func(ctx context.Context) error { return r.client.SetAttr(ctx, name, client.Attributes{Mode: &mode}) })
+	}
+
+	chmod("/data", 0o777)
+	chmod("/data"+file, 0o600)
+	r.wantFailure(create(), dfs.PermissionDenied, file)
+	chmod("/data"+file, 0o604)
+	chmod("/data/0000", 0o744)
+	r.wantFailure(create(), dfs.PermissionDenied, "/0000")
+
+	chmod("/data/0000", 0o755)
+	if got := r.finish(create()); got.Mode != "0400" || got.Owner != "ann" {
+		t.Errorf("snapshot = %+v, want it private, because a group may not read the file", got)
+	}
+
+	r.step("check the cache key", func(ctx context.Context) error {
+		s, err := ann.Stat(ctx, "/data/.snapshot/v1"+file)
+		if err == nil && s.File().Inode < snapshot.FirstDerivedID {
+			return errors.New("a copy that its creator could forge shares the cache with the live file")
+		}
+		return err
+	})
+}
+
+// TestSnapshotJobRemoval interrupts a removal, repeats it during an outage, and cleans up later.
+func TestSnapshotJobRemoval(t *testing.T) {
+	r := newSnapshotRig(t, 1, false, 3, 3)
+	old := r.create("v1", withCopies)
+	id := r.submitJob(admin.SnapshotOptions{}.Job(job.RemoveSnapshot, "/data", "v1"))
+	r.advance(time.Second)
+	r.control(id, proto.ControlJobRequest_CANCEL)
+	r.wantProblem("has stopped")
+
+	r.setStoreFaults(store.Faults{Down: true})
+	if warnings := r.remove("v1"); len(warnings) != 1 || !strings.Contains(warnings[0], old.Digest) {
+		t.Errorf("warnings = %q, want the command that cleans up", warnings)
+	}
+	r.setStoreFaults(store.Faults{})
+
+	r.putObjects(1, "other/f")
+	current := r.create("v1", admin.SnapshotOptions{})
+	o := admin.SnapshotOptions{Repository: "/data"}
+	r.wantFailure(r.submitJob(o.Job(job.ImportSnapshot, "/other", "v1")), dfs.Conflict, old.Digest)
+	o.Digest, _ = repository.ParseDigest(old.Digest)
+	r.finish(r.submitJob(o.Job(job.ImportSnapshot, "/other", "v1")))
+
+	if j := r.waitForJob(r.submitJob(o.Job(job.PruneSnapshots, "/data", "v1"))); j.Counts.Removed != 0 {
+		t.Errorf("job = %v, want it to spare what an imported snapshot uses", j)
+	}
+	r.wantProblem("/other/.snapshot/v1")
+	r.finish(r.submitJob(admin.SnapshotOptions{}.Job(job.RemoveSnapshot, "/other", "v1")))
+
+	digest, _ := repository.ParseDigest(current.Digest)
+	r.putObjects(1, "data/"+ufs.SnapshotRepository+"/"+snapshot.ChunkPath(digest))
+	r.wantDamage("v1", "MANIFEST ")
+	r.wantProblem("is damaged")
+	r.remove("v1")
+	r.wantNoRepository()
+}
