@@ -19,6 +19,8 @@ func checkFields(op *proto.Operation) error {
 		return dfs.CheckSize("the prepared write", kind.CompleteFile.Prepared.SizeVT(), dfs.MaxPreparedWriteBytes)
 	case *proto.Operation_AddSnapshot:
 		return dfs.CheckSize("the dataset snapshot", op.SizeVT(), 8*dfs.MaxPathBytes)
+	case *proto.Operation_PinSnapshot:
+		return dfs.CheckSize("the pinned path", len(kind.PinSnapshot.Tree), dfs.MaxPathBytes)
 	case *proto.Operation_SetTags:
 		return dfs.CheckSize("the tags", op.SizeVT(), dfs.MaxPropertiesBytes)
 	case *proto.Operation_Mount, *proto.Operation_ChangeMount:
