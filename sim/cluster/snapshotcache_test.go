@@ -235,12 +235,14 @@ func TestGrantsNeedNoStore(t *testing.T) {
 
 	read(b.client)
 	requests := b.c.Store.CountBelow("d")
+
 	for _, c := range []*client.Client{b.client, b.client.WithConsistency(client.Followers)} {
 		for range 10 {
 			b.advance(2 * snapshot.Lease)
 			read(c)
 		}
 	}
+
 	if *requests != 0 || b.followerReads() != 20 {
 		t.Errorf("%d requests to the store, and %d to followers", *requests, b.followerReads())
 	}

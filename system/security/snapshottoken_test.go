@@ -12,7 +12,8 @@ import (
 
 func TestSnapshotTokenCoversOnlyMembers(t *testing.T) {
 	keys := NewKeyring([]*proto.BlockKey{{Id: 1, Secret: []byte("secret")}})
-	alice, now := NewPrincipal(User, "alice"), time.Unix(1e9, 0)
+	alice := NewPrincipal(User, "alice")
+	now := time.Unix(1e9, 0)
 	signer := keys.Signer(alice, now)
 
 	source := &proto.SnapshotSource{Id: 5, Root: &proto.ManifestRef{Digest: []byte("root")}, Imported: true}

@@ -122,7 +122,9 @@ func (c *Chunk) parse() error {
 	if c.ref.Level > maxLevel || (!c.IsLeaf() && c.Len() == 0) {
 		return errors.New("its level is invalid")
 	}
-	c.ref.Files, c.ref.Directories, c.ref.Bytes = totals.Files, totals.Directories, totals.Bytes
+	c.ref.Files = totals.Files
+	c.ref.Directories = totals.Directories
+	c.ref.Bytes = totals.Bytes
 	return nil
 }
 

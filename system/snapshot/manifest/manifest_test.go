@@ -117,8 +117,10 @@ func (s *chunkStore) collect(entries func(func(*Entry, error) bool)) (paths []st
 
 func TestTreeAgreesWithModel(t *testing.T) {
 	for _, entries := range []int{0, 1, 700, 30_000} {
-		s, m := newChunkStore(t), randomModel(rand.New(rand.NewPCG(1, 2)), entries)
-		tree, paths := s.build(m, 0), m.paths()
+		s := newChunkStore(t)
+		m := randomModel(rand.New(rand.NewPCG(1, 2)), entries)
+		tree := s.build(m, 0)
+		paths := m.paths()
 		if !slices.Equal(s.collect(tree.All(t.Context(), "")), paths) {
 			t.Fatalf("All differs for %d entries", entries)
 		}
@@ -183,11 +185,14 @@ func (s *chunkStore) diff(a, b Tree) (paths []string) {
 
 func TestDiffIsExact(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
-	s, before := newChunkStore(t), randomModel(r, 20_000)
-	a, paths := s.build(before, 0), before.paths()
+	s := newChunkStore(t)
+	before := randomModel(r, 20_000)
+	a := s.build(before, 0)
+	paths := before.paths()
 
 	for _, changes := range []int{0, 3, 300, len(paths)} {
-		after, changed := maps.Clone(before), model{}
+		after := maps.Clone(before)
+		changed := model{}
 		for n, i := range r.Perm(len(paths))[:changes] {
 			path := paths[i]
 			switch {
@@ -210,7 +215,8 @@ func TestDiffIsExact(t *testing.T) {
 }
 
 func TestSmallChangeSharesChunks(t *testing.T) {
-	s, m := newChunkStore(t), model{}
+	s := newChunkStore(t)
+	m := model{}
 	for i := range 40_000 {
 		m[fmt.Sprint(i%1000)] = directory
 		m[fmt.Sprint(i%1000, "/", i)] = file(i)

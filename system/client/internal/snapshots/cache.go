@@ -114,6 +114,7 @@ func (r *Resolver) Pin(
 			return nil, err
 		}
 	}
+
 	if !set.GetPinned() {
 		return &pb.Result{FilesAffected: 1}, nil
 	}

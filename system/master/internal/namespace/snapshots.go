@@ -121,6 +121,7 @@ func (e *Evaluator) AddSnapshot(ctx context.Context, r Request, s *proto.Dataset
 	// These paths conflict with the locks on the two directories, but not with those on their files.
 	paths := []dfs.Path{snapshot.Root(s), dfs.Path(s.Repository).Join(ufs.SnapshotRepository)}
 	r.addsSnapshot = true
+
 	return e.do(ctx, r, paths, func(t *txn) error {
 		old := e.snapshots.Get(dfs.Path(s.Directory), s.Name)
 		if old != nil && old.Source.Id == s.Source.Id && !old.Removing {
@@ -243,7 +244,8 @@ func (e *Evaluator) SetSnapshotAccess(
 			return err
 		}
 
-		n, root := rootInode(s), snapshot.Root(s)
+		n := rootInode(s)
+		root := snapshot.Root(s)
 		change := &proto.SetAttribute{Owner: op.Owner, Group: op.Group, Mode: cmp.Or(op.Mode, &s.Mode)}
 		if err := checkChange(&r, n, change, root); err != nil {
 			return err
@@ -294,7 +296,8 @@ func (e *Evaluator) noteLastGrant(s *proto.DatasetSnapshot) {
 }
 
 func (t *txn) forgetSnapshot(s *proto.DatasetSnapshot) error {
-	e, root := t.e, string(snapshot.Root(s))
+	e := t.e
+	root := string(snapshot.Root(s))
 	if !s.Removing {
 		return dfs.Errorf(dfs.InvalidArgument, opRemoveSnapshot, root, "it must be marked as removed first")
 	}

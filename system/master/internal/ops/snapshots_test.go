@@ -145,6 +145,7 @@ func TestSnapshotGrants(t *testing.T) {
 		if f.ok(whole, stat).SnapshotGrant == nil {
 			t.Error("the scope of the root gives no grant")
 		}
+
 		for _, who := range []dfs.Identity{asEve, part} {
 			if res := f.ok(who, stat); res.SnapshotGrant != nil || !res.Status.GetUnreadable() {
 				t.Errorf("%v gets %v", who, res)
@@ -266,6 +267,7 @@ func TestSnapshotBesideRealDirectory(t *testing.T) {
 					list.StartAfter = page.NextToken
 					more = page.NextToken != ""
 				}
+
 				if got := strings.Join(names, " "); got != want {
 					t.Errorf("%s lists %q in pages of %d, want %q", who.User, got, limit, want)
 				}
