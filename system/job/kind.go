@@ -5,7 +5,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/snapshot"
 )
 
 // Kind describes a kind of job. Names are stored in the journal.
@@ -190,7 +189,7 @@ func checkTarget(op string, spec *proto.JobSpec) error {
 		return dfs.Wrap(err, op, spec.Target)
 	}
 
-	restores := spec.Kind == Copy && strings.Contains(string(source), "/"+snapshot.DirName+"/")
+	restores := spec.Kind == Copy && strings.Contains(string(source), "/.snapshot/")
 	switch {
 	case source.Contains(target):
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,

@@ -118,7 +118,7 @@ func checkSnapshotAccess(op string, s *proto.DatasetSnapshot) error {
 // AddSnapshot implements proto.AddSnapshot for a record that has passed CheckSnapshot. The caller
 // must have synced the path of its root.
 func (e *Evaluator) AddSnapshot(ctx context.Context, r Request, s *proto.DatasetSnapshot) (*Proposal, error) {
-	// These paths conflict with the locks on the two directories, but not with those on their files.
+	// These paths conflict with the locks on the two directories, but not on their files.
 	paths := []dfs.Path{snapshot.Root(s), dfs.Path(s.Repository).Join(ufs.SnapshotRepository)}
 	r.addsSnapshot = true
 
