@@ -115,8 +115,8 @@ func TestSnapshotPinsAreShared(t *testing.T) {
 			b.client.WriteFile(ctx, "/d/a", []byte("new"), client.WithWriteType(dfs.WriteThrough)),
 			b.client.Remove(ctx, "/d/sub", client.RemoveOptions{Recursive: true}))
 	})
-	b.advance(time.Minute) // The workers sync their disks.
-	b.c.Workers[0].Crash()
+	b.wantCopies(4, 4)
+	b.c.Workers[0].Kill()
 	b.restart(-1, 0)
 	b.wantCopies(4, 4)
 
@@ -249,4 +249,18 @@ func TestGrantsNeedNoStore(t *testing.T) {
 
 	b.backUp()()
 	read(b.client)
+}
+
+// TestFreeNeedsMembershipProof checks that a snapshot gives no control over other cached files.
+func TestFreeNeedsMembershipProof(t *testing.T) {
+	b := newCachedSnapshots(t, "a")
+	stat := &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: firstSnapshot}}
+	grant := b.execute(&proto.Operation{Kind: stat}).SnapshotGrant
+
+	in := &proto.SnapshotFiles{Directory: "/d", Name: "v1", Id: grant.Snapshot.Source.Id}
+	in.Files = []*proto.FileRef{{Inode: 99, Version: 1, Token: grant.Token, Snapshot: &proto.SnapshotRef{Id: in.Id}}}
+	free := &proto.Operation_FreeSnapshot{FreeSnapshot: &proto.FreeSnapshot{In: in}}
+	if res := b.execute(&proto.Operation{Kind: free}); dfs.Kind(res.Error.GetKind()) != dfs.InvalidArgument {
+		t.Errorf("got %v", res)
+	}
 }

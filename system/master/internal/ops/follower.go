@@ -88,8 +88,8 @@ func (f *Follower) Execute(
 			for _, op := range some {
 				results = append(results, f.read(v, op))
 			}
-			// A Raft snapshot from the leader may have brought a cluster version that this build does
-			// not support.
+			// A Raft snapshot from the leader may have brought a cluster version that this build
+			// does not support.
 			return namespace.CheckVersion(f.state.Version())
 		})
 		if err != nil {
