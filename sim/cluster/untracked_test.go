@@ -190,11 +190,11 @@ func TestRouteFindsMisplacedBlocks(t *testing.T) {
 	}
 }
 
-// execute sends op to the first master, without the retries of a client.
+// execute sends op to the leader, without the retries of a client.
 func (b *testCluster) execute(op *proto.Operation) (result *proto.Result) {
 	b.t.Helper()
 	b.step("execute", func(ctx context.Context) error {
-		conn, err := b.n.Dial(b.c.Addresses()[0])
+		conn, err := b.n.Dial(b.c.Addresses()[b.c.Leader()])
 		if err != nil {
 			return err
 		}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/parts"
-	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -99,21 +98,15 @@ func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) erro
 
 // checkNoSnapshots returns the error with which the swap would fail, before anything is copied.
 func (m *Migration) checkNoSnapshots(ctx context.Context, c *client.Client) error {
-	for after := ""; ; {
-		list := &pb.ListSnapshots{Path: "/", Recursive: true, StartAfter: after}
-		op := &pb.Operation{Kind: &pb.Operation_ListSnapshots{ListSnapshots: list}}
-		page, err := parts.Of(c).View.Read(ctx, op, session.Unary)
-		for _, s := range page.GetSnapshots() {
-			if m.Path.Contains(dfs.Path(s.Directory)) || m.Path.Contains(dfs.Path(s.Repository)) {
-				return snapshot.ErrDepends("migrate", m.Path, s)
-			}
+	for s, err := range For(c).Snapshots(ctx, dfs.Root, true) {
+		if err != nil {
+			return err
 		}
-
-		after = page.GetNextToken()
-		if after == "" {
-			return dfs.Wrap(err, "migrate", string(m.Path))
+		if m.Path.Contains(dfs.Path(s.Directory)) || m.Path.Contains(dfs.Path(s.Repository)) {
+			return snapshot.ErrDepends("migrate", m.Path, s)
 		}
 	}
+	return nil
 }
 
 // prepare mounts the new store at staging and checks that it is empty. It reports whether the mount

@@ -48,7 +48,7 @@ func allMethods(yield func(protoreflect.MethodDescriptor) bool) {
 }
 
 func (f *fixture) serverOf(method protoreflect.MethodDescriptor) string {
-	if method.Parent().Name() == "Data" {
+	if service := method.Parent().Name(); service == "Data" || service == "DatasetSnapshots" {
 		return f.worker
 	}
 	return f.masters[0]
