@@ -272,7 +272,9 @@ func TestSnapshotJobOfUser(t *testing.T) {
 	ann := r.client.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
 	create := func() uint64 { return r.submitJobAs(ann, withCopies.Job(job.CreateSnapshot, "/data", "v1")) }
 	chmod := func(name string, mode uint32) {
-		r.step("chmod", func(ctx context.Context) error { return r.client.SetAttr(ctx, name, client.Attributes{Mode: &mode}) })
+		r.step("chmod", func(ctx context.Context) error {
+			return r.client.SetAttr(ctx, name, client.Attributes{Mode: &mode})
+		})
 	}
 
 	chmod("/data", 0o777)

@@ -140,7 +140,8 @@ func Check(spec *proto.JobSpec) error {
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "a %s job needs attributes, and no other job takes any",
 			SetAttributes)
 	case (spec.Snapshot != nil) != k.Snapshot:
-		return dfs.Errorf(dfs.InvalidArgument, op, "", "snapshot jobs need a dataset snapshot, and no other job takes one")
+		return dfs.Errorf(dfs.InvalidArgument, op, "",
+			"snapshot jobs need a dataset snapshot, and no other job takes one")
 	case (k.Name == Remove || k.Snapshot) && len(spec.Paths) != 1:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "%d paths: want one", len(spec.Paths))
 	case !k.HasTarget && spec.Target != "":

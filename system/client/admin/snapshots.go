@@ -47,14 +47,18 @@ func (o SnapshotOptions) Job(kind string, dir dfs.Path, name string) *pb.JobSpec
 
 // CreateSnapshot creates dir/.snapshot/name. Like the next three methods, it submits a job and
 // waits for it. The job continues if ctx ends.
-func (c *Client) CreateSnapshot(ctx context.Context, dir dfs.Path, name string, o SnapshotOptions) (*SnapshotInfo, error) {
+func (c *Client) CreateSnapshot(
+	ctx context.Context, dir dfs.Path, name string, o SnapshotOptions,
+) (*SnapshotInfo, error) {
 	j, err := c.runSnapshotJob(ctx, o.Job(job.CreateSnapshot, dir, name))
 	return DescribeSnapshotJob(j), err
 }
 
 // ImportSnapshot makes a stored snapshot appear at dir/.snapshot/name, without writing to a store.
 // It returns Conflict if several digests have the name. Only the superuser may call it.
-func (c *Client) ImportSnapshot(ctx context.Context, dir dfs.Path, name string, o SnapshotOptions) (*SnapshotInfo, error) {
+func (c *Client) ImportSnapshot(
+	ctx context.Context, dir dfs.Path, name string, o SnapshotOptions,
+) (*SnapshotInfo, error) {
 	j, err := c.runSnapshotJob(ctx, o.Job(job.ImportSnapshot, dir, name))
 	return DescribeSnapshotJob(j), err
 }
@@ -121,7 +125,8 @@ func (c *Client) Snapshot(ctx context.Context, dir dfs.Path, name string) (*pb.D
 // Snapshots yields the dataset snapshots of dir, or of its whole tree. An error ends the sequence.
 func (c *Client) Snapshots(ctx context.Context, dir dfs.Path, recursive bool) iter.Seq2[*pb.DatasetSnapshot, error] {
 	return paged(func(after string) ([]*pb.DatasetSnapshot, string, error) {
-		result, err := c.listSnapshots(ctx, &pb.ListSnapshots{Path: string(dir), Recursive: recursive, StartAfter: after})
+		result, err := c.listSnapshots(ctx,
+			&pb.ListSnapshots{Path: string(dir), Recursive: recursive, StartAfter: after})
 		return result.GetSnapshots(), result.GetNextToken(), err
 	})
 }
@@ -129,9 +134,10 @@ func (c *Client) Snapshots(ctx context.Context, dir dfs.Path, recursive bool) it
 // StoredSnapshots yields the snapshots in the repository in dir, which need not have one. An error
 // ends the sequence. Only the superuser may call it.
 func (c *Client) StoredSnapshots(ctx context.Context, dir dfs.Path) iter.Seq2[*pb.StoredSnapshot, error] {
+	const op = "list stored dataset snapshots"
 	return paged(func(after string) ([]*pb.StoredSnapshot, string, error) {
 		request := &pb.ListStoredSnapshotsRequest{Identity: c.view.ReadCaller.Identity, Path: string(dir), After: after}
-		page, err := session.CallJobs(ctx, c.view.Conn, "list stored dataset snapshots", c.view.Conn.Config.Timeout, func(
+		page, err := session.CallJobs(ctx, c.view.Conn, op, c.view.Conn.Config.Timeout, func(
 			ctx context.Context, jobs pb.JobsClient,
 		) (*pb.ListStoredSnapshotsResponse, error) {
 			return jobs.ListStoredSnapshots(ctx, request)
@@ -183,7 +189,9 @@ type SnapshotChange struct {
 }
 
 // DiffSnapshots yields the differences between two snapshots of dir. An error ends the sequence.
-func (c *Client) DiffSnapshots(ctx context.Context, dir dfs.Path, before, after string) iter.Seq2[SnapshotChange, error] {
+func (c *Client) DiffSnapshots(
+	ctx context.Context, dir dfs.Path, before, after string,
+) iter.Seq2[SnapshotChange, error] {
 	return func(yield func(SnapshotChange, error) bool) {
 		var trees [2]manifest.Tree
 		for i, name := range []string{before, after} {
@@ -277,8 +285,9 @@ func DescribeSnapshot(s *pb.DatasetSnapshot) *SnapshotInfo {
 	root := s.Source.GetRoot()
 	info := &SnapshotInfo{
 		Directory: s.Directory, Name: s.Name, Files: root.GetFiles(), Directories: root.GetDirectories(),
-		Bytes: root.GetBytes(), Created: time.Unix(0, s.Created).UTC(), Protection: repository.ProtectionText(s.Protection),
-		Owner: s.Owner, Group: s.Group, Repository: s.Repository, Imported: s.Source.GetImported(),
+		Bytes: root.GetBytes(), Created: time.Unix(0, s.Created).UTC(),
+		Protection: repository.ProtectionText(s.Protection),
+		Owner:      s.Owner, Group: s.Group, Repository: s.Repository, Imported: s.Source.GetImported(),
 		Removing: s.Removing, Pinned: s.Pinned,
 	}
 

@@ -59,7 +59,8 @@ func ParseDigest(text string) ([]byte, error) {
 	digits, ok := strings.CutPrefix(text, digestPrefix)
 	digest, err := hex.DecodeString(digits)
 	if !ok || err != nil || len(digest) != sha256.Size {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "parse digest", "", "want %s and 64 hexadecimal digits", digestPrefix)
+		return nil, dfs.Errorf(dfs.InvalidArgument, "parse digest", "",
+			"want %s and 64 hexadecimal digits", digestPrefix)
 	}
 	return digest, nil
 }
@@ -87,7 +88,8 @@ func decodeDescriptor(data []byte) (*proto.DatasetSnapshot, error) {
 
 	digest, _ := ParseDigest(d.Digest) // ValidRef rejects a missing digest.
 	root := &proto.ManifestRef{
-		Digest: digest, Size: d.RootSize, Level: d.RootLevel, Files: d.Files, Directories: d.Directories, Bytes: d.Bytes,
+		Digest: digest, Size: d.RootSize, Level: d.RootLevel,
+		Files: d.Files, Directories: d.Directories, Bytes: d.Bytes,
 	}
 	if !manifest.ValidRef(root) || min(d.Files, d.Directories, d.Bytes) < 0 {
 		return nil, errors.New("it names no valid manifest")
@@ -199,7 +201,8 @@ func (r *Repository) Named(ctx context.Context, name string, digest []byte) (fou
 
 		seen++
 		if seen > maxNamesakes {
-			return nil, dfs.Errorf(dfs.Conflict, op, name, "over %d descriptors have this name: remove some", maxNamesakes)
+			return nil, dfs.Errorf(dfs.Conflict, op, name,
+				"over %d descriptors have this name: remove some", maxNamesakes)
 		}
 		if len(digest) == 0 || bytes.Equal(digest, s.Snapshot.Source.Root.GetDigest()) {
 			found = append(found, s)

@@ -89,7 +89,8 @@ func (s *sweeper) run(ctx context.Context) error {
 		return err
 	} else if contended {
 		return dfs.Errorf(dfs.Conflict, opSweep, s.Dir,
-			"a dataset snapshot is being created there, or was canceled less than %v ago: try again later", LockLifetime)
+			"a dataset snapshot is being created there, or was canceled less than %v ago: try again later",
+			LockLifetime)
 	}
 
 	return s.lock.Hold(ctx, func() error {

@@ -32,7 +32,9 @@ func (c *creation) earlierSnapshots(ctx context.Context) (earlier []*proto.Datas
 
 		if s.Protection == c.Record.Protection && sameRepository(s.Source, c.source) && !s.Source.Imported {
 			earlier = append(earlier, s)
-			slices.SortStableFunc(earlier, func(a, b *proto.DatasetSnapshot) int { return cmp.Compare(b.Created, a.Created) })
+			slices.SortStableFunc(earlier, func(a, b *proto.DatasetSnapshot) int {
+				return cmp.Compare(b.Created, a.Created)
+			})
 			earlier = earlier[:min(len(earlier), maxEarlier)]
 		}
 	}

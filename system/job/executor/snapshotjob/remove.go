@@ -138,7 +138,8 @@ func (s *Step) withoutRecords(ctx context.Context, found []*proto.StoredSnapshot
 			return stored.Snapshot.Source.Id == record.Source.Id
 		})
 		if len(found) == 0 {
-			return nil, s.errorf(dfs.Conflict, snapshot.Root(record), "the snapshot is in use: use 'forebay snapshot rm'")
+			return nil, s.errorf(dfs.Conflict, snapshot.Root(record),
+				"the snapshot is in use: use 'forebay snapshot rm'")
 		}
 	}
 	return found, nil

@@ -58,7 +58,8 @@ func checkSnapshotOptions(spec *proto.JobSpec, who dfs.Identity) error {
 	usesStored := op == job.ImportSnapshot || (op == job.PruneSnapshots && named)
 	switch {
 	case named && (ufs.WhyUnmappable(s.Name) != "" || strings.EqualFold(s.Name, ufs.SnapshotRepository)):
-		return dfs.Errorf(dfs.InvalidArgument, op, "", "%.300q cannot name a snapshot: want a file name such as v1", s.Name)
+		return dfs.Errorf(dfs.InvalidArgument, op, "",
+			"%.300q cannot name a snapshot: want a file name such as v1", s.Name)
 	case s.GetMode()&^0o444 != 0:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "mode %04o: want only read permissions, as in 0440", s.GetMode())
 	case len(s.Digest) > 0 && !usesStored:

@@ -157,7 +157,8 @@ sure that the manifest is the one that you expect.`,
 
 func (s commands) remove() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "rm DIR NAME", Short: "Remove a dataset snapshot", Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(1),
+		Use: "rm DIR NAME", Short: "Remove a dataset snapshot",
+		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(1),
 		Long: `Remove a dataset snapshot, and the manifest chunks and copies that no other snapshot uses. Your own
 objects and their versions are never removed. The command waits ten seconds for the readers' leases,
 and can be repeated if it was interrupted. You must own the snapshot or DIR.

@@ -55,7 +55,8 @@ func (s commands) printTable(all []*admin.SnapshotInfo) error {
 				files = fmt.Sprint(i.Files)
 				size = console.BytesText(i.Bytes, true)
 			}
-			row(i.Directory, i.Name, i.Created.Format(time.RFC3339), i.Owner, i.Mode, files, size, i.Protection, stateOf(i))
+			row(i.Directory, i.Name, i.Created.Format(time.RFC3339), i.Owner, i.Mode, files, size,
+				i.Protection, stateOf(i))
 		}
 	})
 }
@@ -175,7 +176,9 @@ fingerprints, and reads only the parts of the manifests that differ.`,
 			if change.Directory {
 				name += "/"
 			}
-			if err := out.Add(change, func(w io.Writer) { fmt.Fprintf(w, "%-10s  %s\n", change.Change, name) }); err != nil {
+			if err := out.Add(change, func(w io.Writer) {
+				fmt.Fprintf(w, "%-10s  %s\n", change.Change, name)
+			}); err != nil {
 				return err
 			}
 			if *exit {
@@ -223,7 +226,8 @@ func (s commands) runVerify(ctx context.Context, c *client.Client, dir dfs.Path,
 		problems += len(part.Damage)
 		for _, d := range part.Damage {
 			kind := strings.ToLower(d.Kind.String())
-			if err := out.Add(map[string]string{"problem": kind, "path": d.Path, "detail": d.Detail}, func(w io.Writer) {
+			asJSON := map[string]string{"problem": kind, "path": d.Path, "detail": d.Detail}
+			if err := out.Add(asJSON, func(w io.Writer) {
 				fmt.Fprintf(w, "%-8s  %s: %s\n", kind, console.Escape(cmp.Or(d.Path, ".")), console.Escape(d.Detail))
 			}); err != nil {
 				return err
