@@ -202,7 +202,7 @@ func TestRolesStopAndComeBack(t *testing.T) {
 		}
 
 		s.play("", "", []step{{line: "fs cat /kept", out: "by the worker alone"}})
-		id := fmt.Sprint(life + 1)
+		id := fmt.Sprint(2*life + 1) // Each life has two jobs.
 		s.play("", "",
 			[]step{
 				{line: "job submit copy /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"},

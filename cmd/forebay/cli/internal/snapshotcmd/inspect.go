@@ -176,11 +176,13 @@ fingerprints, and reads only the parts of the manifests that differ.`,
 			if change.Directory {
 				name += "/"
 			}
+
 			if err := out.Add(change, func(w io.Writer) {
 				fmt.Fprintf(w, "%-10s  %s\n", change.Change, name)
 			}); err != nil {
 				return err
 			}
+
 			if *exit {
 				result = exitcode.ErrFalse
 			}
@@ -224,6 +226,7 @@ func (s commands) runVerify(ctx context.Context, c *client.Client, dir dfs.Path,
 
 		bar.Advance(int(part.Files))
 		problems += len(part.Damage)
+
 		for _, d := range part.Damage {
 			kind := strings.ToLower(d.Kind.String())
 			asJSON := map[string]string{"problem": kind, "path": d.Path, "detail": d.Detail}
