@@ -313,6 +313,9 @@ results-namespace: peers billion ## Install Alluxio, and then run make billion, 
 results-imagenet-scale: build ## Read 1.28 million files through a mount for three epochs. Needs root, and fills the disk of $TMPDIR.
 	$(BENCH) imagenet-scale
 
+results-snapshots: build ## Create and read dataset snapshots of a million files, and kill the masters. Takes 15 minutes, and needs root.
+	$(BENCH) dataset-snapshots
+
 results-cache-scale: build ## Measure disk, memory and restarts with 1.28 million cached files. Needs root, and 12 GB in $TMPDIR.
 	$(BENCH) cache-scale
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -25,7 +26,6 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/workloads"
-	"github.com/forebay/forebay/workloads/content"
 )
 
 // The size of ImageNet's training set.
@@ -238,10 +238,34 @@ func (r *computedRun) addRequests(m harness.Metrics, before remotestore.Counts) 
 
 // verify checks that data is the whole content of the file with the given key.
 func (r *computedRun) verify(key string, data []byte) error {
-	if int64(len(data)) != r.set.FileBytes || content.Of(key, 0).FirstMismatch(data, 0) >= 0 {
+	if int64(len(data)) != r.set.FileBytes || r.set.Content(key).FirstMismatch(data, 0) >= 0 {
 		return fmt.Errorf("read %d of the %d bytes of %s: %w", len(data), r.set.FileBytes, key, workloads.ErrWrongData)
 	}
 	return nil
+}
+
+// readFiles opens the given files, reads each to its end, and verifies it.
+func (r *computedRun) readFiles(ctx context.Context, in *testbed.Instance, label string, readers int, order []int) (
+	harness.Metrics, error,
+) {
+	buffers := sync.Pool{New: func() any { return new(make([]byte, r.set.FileBytes+1)) }}
+	return r.measure(ctx, in, phase{label, len(order), len(order), readers, func(ctx context.Context, i int) error {
+		key := r.set.Name(order[i])
+		f, err := in.Target.Open(ctx, key)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }()
+
+		buffer := buffers.Get().(*[]byte)
+		defer buffers.Put(buffer)
+
+		n, err := io.ReadFull(f, *buffer)
+		if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
+			return err
+		}
+		return r.verify(key, (*buffer)[:n])
+	}})
 }
 
 // statuses lists directory n. It loads the directory if necessary, but does not revalidate it.

@@ -63,7 +63,7 @@ func define[S any](
 // All returns the experiments in the order of the gallery.
 func All() []Experiment {
 	return append([]Experiment{
-		imageNetScale(), cacheScale(), cacheChurn(),
+		imageNetScale(), cacheScale(), cacheChurn(), datasetSnapshots(),
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
 		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), securityCost(),
 		sparkQueries(), orderedTraining(), javaReads(), scaling(),

@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"runtime"
-	"sync"
 	"time"
 
 	"github.com/forebay/forebay/bench/harness"
@@ -126,30 +124,6 @@ func runImageNet(ctx context.Context, e *env, s imageNetScenario) error {
 // shuffled returns the numbers of up to n distinct files, in a new random order.
 func (r imageNetRun) shuffled(n int) []int { return r.rng.Perm(r.Files)[:min(n, r.Files)] }
 
-// read opens the given files, reads each to its end, and verifies it.
-func (r imageNetRun) read(ctx context.Context, in *testbed.Instance, label string, readers int, order []int) (
-	harness.Metrics, error,
-) {
-	buffers := sync.Pool{New: func() any { return new(make([]byte, r.set.FileBytes+1)) }}
-	return r.measure(ctx, in, phase{label, len(order), len(order), readers, func(ctx context.Context, i int) error {
-		key := r.set.Name(order[i])
-		f, err := in.Target.Open(ctx, key)
-		if err != nil {
-			return err
-		}
-		defer func() { _ = f.Close() }()
-
-		buffer := buffers.Get().(*[]byte)
-		defer buffers.Put(buffer)
-
-		n, err := io.ReadFull(f, *buffer)
-		if err != nil && !errors.Is(err, io.ErrUnexpectedEOF) && !errors.Is(err, io.EOF) {
-			return err
-		}
-		return r.verify(key, (*buffer)[:n])
-	}})
-}
-
 // direct reads samples from the bucket.
 func (r imageNetRun) direct(ctx context.Context) error {
 	system := testbed.Of(testbed.Direct)
@@ -161,7 +135,7 @@ func (r imageNetRun) direct(ctx context.Context) error {
 
 	for _, factor := range []int{1, moreReaders} {
 		order := r.shuffled(factor * r.DirectSample)
-		m, err := r.read(ctx, in, system.Name, factor*r.Readers, order)
+		m, err := r.readFiles(ctx, in, system.Name, factor*r.Readers, order)
 		if err != nil {
 			return err
 		}
@@ -200,7 +174,7 @@ func (r imageNetRun) local(ctx context.Context) error {
 	}
 
 	r.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	m, err := r.read(ctx, in, system.Name, r.Readers, order)
+	m, err := r.readFiles(ctx, in, system.Name, r.Readers, order)
 	if err != nil {
 		return err
 	}
@@ -276,7 +250,7 @@ func (r imageNetRun) epoch(ctx context.Context, in *testbed.Instance, n int) (ha
 		return nil, err
 	}
 
-	m, err := r.read(ctx, in, fmt.Sprint("epoch ", n), r.Readers, r.shuffled(r.Files))
+	m, err := r.readFiles(ctx, in, fmt.Sprint("epoch ", n), r.Readers, r.shuffled(r.Files))
 	if err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -18,12 +19,17 @@ import (
 
 // DataSet is a read-only bucket whose listings and contents are computed, so that it takes no disk
 // space and little CPU. Its files are spread evenly over directories, like the classes of an image
-// data set. The file NAME holds content.Of(NAME, 0).
+// data set. The file NAME holds Content(NAME).
 type DataSet struct {
 	Files       int
 	Directories int
 	FileBytes   int64
+	Versioned   bool
+	Overwritten string // a directory whose files have a second version, or ""
 }
+
+// StoredBucket is the one bucket that a DataSet does not replace.
+const StoredBucket = "stored"
 
 const (
 	maxFiles  = 1_000_000_000
@@ -60,7 +66,19 @@ func (d DataSet) Directory(n int) (name string, first, end int) {
 	return path.Dir(d.Name(start(n))), start(n), start(n + 1)
 }
 
-// ServeHTTP implements GetObject, HeadObject and ListObjectsV2. It does not check signatures.
+// Content returns the current content of a file.
+func (d DataSet) Content(key string) content.ID { return d.versions(key)[0] }
+
+// versions returns the contents that a file has had, the newest first.
+func (d DataSet) versions(key string) []content.ID {
+	if d.Overwritten != "" && path.Dir(key) == d.Overwritten {
+		return []content.ID{content.Of(key, 1), content.Of(key, 0)}
+	}
+	return []content.ID{content.Of(key, 0)}
+}
+
+// ServeHTTP implements GetObject, HeadObject, ListObjectsV2 and ListObjectVersions. It does not
+// check signatures.
 func (d DataSet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch key := keyOf(r); {
 	case r.Method != http.MethodGet && r.Method != http.MethodHead:
@@ -68,6 +86,10 @@ func (d DataSet) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case key != "":
 		d.serveObject(w, r, key)
 	case r.Method == http.MethodHead: // The bucket exists.
+	case r.URL.Query().Has("versions") && d.Versioned:
+		d.serveVersions(w, r.URL.Query())
+	case r.URL.Query().Has("versioning") && d.Versioned:
+		_, _ = io.WriteString(w, "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>")
 	case r.URL.Query().Has("versioning"):
 		_, _ = io.WriteString(w, "<VersioningConfiguration/>")
 	case r.URL.Query().Get("list-type") == "2":
@@ -83,7 +105,10 @@ func writeError(w http.ResponseWriter, status int, code string) {
 }
 
 // etagOf returns an ETag that is as long and as incompressible as an MD5 digest.
-func etagOf(key string) string { return fmt.Sprintf(`"%x"`, content.Of(key, 0).Bytes(16)) }
+func etagOf(id content.ID) string { return fmt.Sprintf(`"%x"`, id.Bytes(16)) }
+
+// versionIDOf returns a version ID that is as long as those of S3.
+func versionIDOf(id content.ID) string { return fmt.Sprintf("%x", id.Bytes(32)[16:]) }
 
 func (d DataSet) serveObject(w http.ResponseWriter, r *http.Request, key string) {
 	i, err := strconv.Atoi(strings.TrimSuffix(path.Base(key), extension))
@@ -92,9 +117,21 @@ func (d DataSet) serveObject(w http.ResponseWriter, r *http.Request, key string)
 		return
 	}
 
-	w.Header().Set("ETag", etagOf(key))
+	wanted := r.URL.Query().Get("versionId")
+	versions := slices.DeleteFunc(d.versions(key), func(id content.ID) bool {
+		return wanted != "" && wanted != versionIDOf(id)
+	})
+	if len(versions) == 0 {
+		writeError(w, http.StatusNotFound, "NoSuchVersion")
+		return
+	}
+
+	if d.Versioned {
+		w.Header().Set("X-Amz-Version-Id", versionIDOf(versions[0]))
+	}
+	w.Header().Set("ETag", etagOf(versions[0]))
 	w.Header().Set("Content-Type", "image/jpeg")
-	http.ServeContent(pooledWriter{w}, r, "", modified, io.NewSectionReader(content.Of(key, 0), 0, d.FileBytes))
+	http.ServeContent(pooledWriter{w}, r, "", modified, io.NewSectionReader(versions[0], 0, d.FileBytes))
 }
 
 // pooledWriter saves the buffer that io.Copy would allocate for each response.
@@ -126,8 +163,7 @@ func (d DataSet) serveListing(w http.ResponseWriter, q url.Values) {
 	end := d.search(prefix + "\xff")
 
 	page := bytes.NewBufferString("<ListBucketResult>")
-	attributes := fmt.Sprintf("<LastModified>%s</LastModified><Size>%d</Size><StorageClass>STANDARD</StorageClass>",
-		modified.Format(time.RFC3339), d.FileBytes)
+	attributes := d.attributes()
 	for n := 0; n < min(limit, pageKeys) && next < end; n++ {
 		key := d.Name(next)
 		if child, _, nested := strings.Cut(key[len(prefix):], delimiter); nested && delimiter != "" {
@@ -135,7 +171,8 @@ func (d DataSet) serveListing(w http.ResponseWriter, q url.Values) {
 			fmt.Fprintf(page, "<CommonPrefixes><Prefix>%s</Prefix></CommonPrefixes>", common)
 			next = d.search(common + "\xff")
 		} else {
-			fmt.Fprintf(page, "<Contents><Key>%s</Key><ETag>%s</ETag>%s</Contents>", key, etagOf(key), attributes)
+			fmt.Fprintf(page, "<Contents><Key>%s</Key><ETag>%s</ETag>%s</Contents>", key, etagOf(d.Content(key)),
+				attributes)
 			next++
 		}
 	}
@@ -144,7 +181,39 @@ func (d DataSet) serveListing(w http.ResponseWriter, q url.Values) {
 		fmt.Fprintf(page, "<NextContinuationToken>%s</NextContinuationToken>", d.Name(next))
 	}
 	fmt.Fprintf(page, "<IsTruncated>%t</IsTruncated></ListBucketResult>", next < end)
+	send(w, page)
+}
 
+// serveVersions writes a page with all versions of up to 1,000 keys. It supports no delimiter.
+func (d DataSet) serveVersions(w http.ResponseWriter, q url.Values) {
+	first := d.search(max(q.Get("prefix"), q.Get("key-marker")+"\x00"))
+	end := d.search(q.Get("prefix") + "\xff")
+	next := min(first+pageKeys, end)
+
+	page := bytes.NewBufferString("<ListVersionsResult>")
+	attributes := d.attributes()
+	for i := first; i < next; i++ {
+		key := d.Name(i)
+		for n, id := range d.versions(key) {
+			fmt.Fprintf(page, "<Version><Key>%s</Key><VersionId>%s</VersionId>", key, versionIDOf(id))
+			fmt.Fprintf(page, "<IsLatest>%t</IsLatest><ETag>%s</ETag>%s</Version>", n == 0, etagOf(id), attributes)
+		}
+	}
+
+	if next < end {
+		fmt.Fprintf(page, "<NextKeyMarker>%s</NextKeyMarker>", d.Name(next-1))
+	}
+	fmt.Fprintf(page, "<IsTruncated>%t</IsTruncated></ListVersionsResult>", next < end)
+	send(w, page)
+}
+
+// attributes returns the elements that are the same for each object in a listing.
+func (d DataSet) attributes() string {
+	return fmt.Sprintf("<LastModified>%s</LastModified><Size>%d</Size><StorageClass>STANDARD</StorageClass>",
+		modified.Format(time.RFC3339), d.FileBytes)
+}
+
+func send(w http.ResponseWriter, page *bytes.Buffer) {
 	for page.Len() > 0 {
 		_, _ = w.Write(page.Next(chunkBytes)) // The client may have disconnected.
 	}

@@ -176,8 +176,8 @@ func (s *Store) SetModel(m Model) error {
 	return err
 }
 
-// Compute makes every bucket read-only, with the files of set as its contents. The stored objects
-// are no longer reachable at Endpoint.
+// Compute makes every bucket but StoredBucket read-only, with the files of set as its contents.
+// Their stored objects are no longer reachable at Endpoint.
 func (s *Store) Compute(set DataSet) error {
 	if err := set.Check(); err != nil {
 		return err

@@ -209,7 +209,7 @@ func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	var server http.Handler = p.forward
-	if set := p.computed.Load(); set != nil {
+	if set := p.computed.Load(); set != nil && !strings.HasPrefix(r.URL.Path+"/", "/"+StoredBucket+"/") {
 		server = set
 	}
 	server.ServeHTTP(&pacedWriter{w, pacer{ctx: r.Context(), limits: l, count: &p.read}}, r)

@@ -63,6 +63,7 @@ type System struct {
 	NoShortCircuit   bool // read over gRPC, as a client on another machine does
 	NoPrefetch       bool // see client.Config.DisablePrefetch
 	Metrics          bool // see testcluster.Config.Metrics; masters and workers also serve profiles
+	TLS              bool // see testcluster.Config.TLS
 	// Machine, if not nil, makes all nodes of a Simulated system share one machine with these
 	// costs, as the processes of an embedded cluster do.
 	Machine *model.Model
@@ -249,7 +250,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	cfg := testcluster.Config{
 		Binary: b.cfg.Binary, Dir: dir, Masters: max(s.Masters, 1), Workers: workers,
 		Capacity: fmt.Sprintf("%dB", s.cacheBytes(w)/int64(workers)), RootURI: filepath.Join(dir, "root"),
-		Metrics: s.Metrics,
+		Metrics: s.Metrics, TLS: s.TLS,
 		Env: []string{"FOREBAY_CLIENT_WRITETYPE=" + s.WriteType.String(),
 			fmt.Sprint("FOREBAY_CLIENT_LOCAL=", !s.NoShortCircuit),
 			fmt.Sprint("FOREBAY_CLIENT_PREFETCH=", !s.NoPrefetch)},
@@ -257,6 +258,9 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 
 	if s.Metrics {
 		cfg.Env = append(cfg.Env, "FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true")
+	}
+	if s.TLS {
+		cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_MOUNTS=s3://,"+b.store.Endpoint+","+dir)
 	}
 	if s.Eviction != "" {
 		cfg.Env = append(cfg.Env, "FOREBAY_WORKER_EVICTION="+s.Eviction)
@@ -290,13 +294,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 	}
 
 	in.stops = append(in.stops, in.Client.Close)
-	err = admin.For(in.Client).Mount(ctx, admin.Mount{
-		Path: DataPath, URI: "s3://" + Bucket, SyncInterval: dfs.SyncAuto, Options: map[string]string{
-			"endpoint": b.store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
-			"path_style": "true", "region": remotestore.Region,
-		},
-	})
-	if err != nil {
+	if err := b.MountBucket(ctx, in, Bucket); err != nil {
 		return err
 	}
 
@@ -313,4 +311,14 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 
 	in.Processes = harness.ProcessesOf(in.Cluster)
 	return nil
+}
+
+// MountBucket mounts a bucket of the embedded store at /BUCKET in an embedded cluster.
+func (b *Testbed) MountBucket(ctx context.Context, in *Instance, bucket string) error {
+	return admin.For(in.Client).Mount(ctx, admin.Mount{
+		Path: dfs.Root.Join(bucket), URI: "s3://" + bucket, SyncInterval: dfs.SyncAuto, Options: map[string]string{
+			"endpoint": b.store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
+			"path_style": "true", "region": remotestore.Region,
+		},
+	})
 }

@@ -49,7 +49,7 @@ func (f *fixture) interfaces() []treeReader {
 	f.ok(err)
 
 	rest := func(what, name string) string {
-		return "http://" + gateway.REST + "/v1/" + what + "?path=" + url.QueryEscape(name)
+		return "http://" + gateway.REST + "/api/v1/" + what + "?path=" + url.QueryEscape(name)
 	}
 	webHDFS := func(what, name string) string {
 		return "http://" + gateway.REST + "/webhdfs/v1" + (&url.URL{Path: name}).EscapedPath() + "?op=" + what

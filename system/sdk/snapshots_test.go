@@ -29,7 +29,6 @@ const datasetFiles = 150
 type dataset struct {
 	*fixture
 	server   *s3server.MinIO
-	direct   *minio.Client
 	bucket   string
 	original outcomes
 	bytes    float64
@@ -39,15 +38,12 @@ func datasetName(i int) string { return fmt.Sprintf("class %d/%03d+.bin", i%4, i
 
 // newDataset fills a bucket. If it is versioned, half of the objects predate the versioning.
 func newDataset(f *fixture, server *s3server.MinIO, versioned bool) *dataset {
-	o := server.Options()
-	d := &dataset{
-		fixture: f, server: server, bucket: server.Bucket(f), original: outcomes{},
-		direct: f.s3Client(o["endpoint"], o["access_key"], o["secret_key"]),
-	}
+	d := &dataset{fixture: f, server: server, bucket: fmt.Sprint("versioned-", versioned), original: outcomes{}}
+	f.ok(server.Client.MakeBucket(f.Context(), d.bucket, minio.MakeBucketOptions{}))
 
 	for i := range datasetFiles {
 		if versioned && i == datasetFiles/2 {
-			f.ok(d.direct.EnableVersioning(f.Context(), d.bucket))
+			f.ok(d.server.Client.EnableVersioning(f.Context(), d.bucket))
 		}
 
 		data := d.put(i, "old")
@@ -65,7 +61,7 @@ func (d *dataset) put(i int, text string) []byte {
 	}
 
 	data := bytes.Repeat(fmt.Append(nil, text, i), repeats)
-	_, err := d.direct.PutObject(d.Context(), d.bucket, "set/"+datasetName(i), bytes.NewReader(data),
+	_, err := d.server.Client.PutObject(d.Context(), d.bucket, "set/"+datasetName(i), bytes.NewReader(data),
 		int64(len(data)), minio.PutObjectOptions{})
 	d.ok(err)
 	return data
@@ -77,7 +73,7 @@ func (d *dataset) change() outcomes {
 	want := maps.Clone(d.original)
 	for i := 0; i < datasetFiles; i += 3 {
 		d.put(i, "new")
-		d.ok(d.direct.RemoveObject(d.Context(), d.bucket, "set/"+datasetName(i+1), minio.RemoveObjectOptions{}))
+		d.ok(d.server.Client.RemoveObject(d.Context(), d.bucket, "set/"+datasetName(i+1), minio.RemoveObjectOptions{}))
 		want[datasetName(i)], want[datasetName(i+1)] = "error: ", "error: "
 	}
 
@@ -95,8 +91,8 @@ func (d *dataset) mount(f *fixture, at dfs.Path, prefix string, readOnly bool) {
 
 // tryCLI runs forebay as the superuser.
 func (f *fixture) tryCLI(args ...string) (string, error) {
-	cmd := exec.CommandContext(f.Context(), testenv.Forebay(f), append(args, f.cluster.CLI()...)...)
-	out, err := cmd.CombinedOutput()
+	command := append(f.cluster.CLI(), args...)
+	out, err := exec.CommandContext(f.Context(), command[0], command[1:]...).CombinedOutput()
 	return string(out), err
 }
 
@@ -186,7 +182,7 @@ var digestPattern = regexp.MustCompile(`sha256:[0-9a-f]{64}`)
 
 func (f *fixture) readWithCLI(root string) outcomes {
 	dir := filepath.Join(f.TempDir(), "copy")
-	f.cli("fs", "get", "-R", root, dir)
+	f.cli("fs", "get", "-r", root, dir)
 	return f.readLocal(dir)
 }
 

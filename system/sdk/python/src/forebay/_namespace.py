@@ -94,9 +94,9 @@ class Namespace:
             if now - held.asked < held.message.lease_ns / 1e9:
                 return held.message
 
-            patience = _CONFIRM_SECONDS if held.asked == held.confirmed else _OUTAGE_CONFIRM_SECONDS
+            timeout = _CONFIRM_SECONDS if held.asked == held.confirmed else _OUTAGE_CONFIRM_SECONDS
             try:
-                return await asyncio.wait_for(self._ask(root), patience)
+                return await asyncio.wait_for(self._ask(root), timeout)
             except (asyncio.TimeoutError, ConnectionError):
                 held.asked = time.monotonic()
                 return held.message
