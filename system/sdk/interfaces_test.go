@@ -60,7 +60,7 @@ func (f *fixture) interfaces() []treeReader {
 		{"FUSE", f.mountReader("general")},
 		{"FUSE dataset profile", f.mountReader("dataset")},
 		{"S3", f.s3Reader(f.s3Client(gateway.S3, key.ID, key.Secret))},
-		{"REST", f.httpReader(token.Secret, rest, "list", "files")},
+		{"REST", f.httpReader(token.Secret, rest, "entries", "files")},
 		{"WebHDFS", f.httpReader(token.Secret, webHDFS, "LISTSTATUS", "OPEN")},
 		{"Python", f.programReader(filepath.Join(f.tools, "snapshots/bin/python"), "testdata/read_tree.py")},
 		{"Java", f.programReader("java", "-cp", filepath.Join(f.tools, "forebay-client.jar"), "testdata/ReadTree.java")},
@@ -130,14 +130,14 @@ func (f *fixture) httpReader(
 		got := outcomes{}
 		for dirs := []string{root}; len(dirs) > 0; dirs = dirs[1:] {
 			var page struct {
-				Entries      []entry
+				Items        []entry
 				FileStatuses struct{ FileStatus []entry }
 			}
 			text, err := httpGet(f.Context(), urlOf(list, dirs[0]), token)
 			f.ok(err)
 			f.ok(json.Unmarshal(text, &page))
 
-			for _, e := range append(page.Entries, page.FileStatuses.FileStatus...) {
+			for _, e := range append(page.Items, page.FileStatuses.FileStatus...) {
 				name := path.Join(dirs[0], e.Name+e.PathSuffix)
 				if strings.EqualFold(e.Type, "directory") {
 					dirs = append(dirs, name)
