@@ -123,7 +123,7 @@ func simulate(in io.Reader) ([]byte, error) {
 	}
 
 	debug.SetGCPercent(400)
-	debug.SetMemoryLimit(q.MemoryBytes / 10 * 8)
+	debug.SetMemoryLimit(min(q.MemoryBytes/10*8, debug.SetMemoryLimit(-1))) // GOMEMLIMIT may lower it.
 	go superviseChild(q.MemoryBytes, os.Getppid())
 
 	report, err := scenario.Run(context.Background(), s, scenario.Options{Seed: q.Seed})

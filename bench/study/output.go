@@ -23,14 +23,15 @@ import (
 // Plot describes a figure. If the first axis of the study is numeric, it is the x axis, and each
 // combination of the other axes is a line. Otherwise each cell is a bar.
 type Plot struct {
-	Metric string            `yaml:"metric"`
-	Phase  string            `yaml:"phase"` // defaults to measure.WholeRun
-	Where  map[string]string `yaml:"where"` // keeps only the cells with these values
-	Name   string            `yaml:"name"`  // of the files; defaults to Metric
-	Title  string            `yaml:"title"`
-	XLabel string            `yaml:"xLabel"`
-	LogX   bool              `yaml:"logX"`
-	LogY   bool              `yaml:"logY"`
+	Metric  string            `yaml:"metric"`
+	Against string            `yaml:"against"` // a metric that replaces the values of a numeric first axis
+	Phase   string            `yaml:"phase"`   // defaults to measure.WholeRun
+	Where   map[string]string `yaml:"where"`   // keeps only the cells with these values
+	Name    string            `yaml:"name"`    // of the files; defaults to Metric
+	Title   string            `yaml:"title"`
+	XLabel  string            `yaml:"xLabel"`
+	LogX    bool              `yaml:"logX"`
+	LogY    bool              `yaml:"logY"`
 
 	optional bool // omit the figure if there is no data for it
 }
@@ -44,6 +45,8 @@ func metricNames() (names []string) {
 	}
 	return names
 }
+
+func metricLabel(name string) string { return measure.Metrics[slices.Index(metricNames(), name)].Label }
 
 func columnsAfterAxes() []string {
 	return slices.Concat([]string{"seed", "phase"}, metricNames(), []string{"history"})
@@ -71,6 +74,8 @@ func (s *Study) checkPlots() error {
 			return q.Name == p.Name
 		}):
 			return fmt.Errorf("plot %d: the name is %q: want a plain file name that no other plot has", i+1, p.Name)
+		case p.Against != "" && (xs == nil || !slices.Contains(metricNames(), p.Against)):
+			return fmt.Errorf("plot %d: against is %q: want a metric, and numbers on the first axis", i+1, p.Against)
 		case p.LogX && (xs == nil || slices.Min(xs) <= 0):
 			return fmt.Errorf("plot %d: logX needs positive numbers on the first axis", i+1)
 		}
@@ -153,14 +158,19 @@ func (s *Study) Figures(r *harness.Result) (figures []plot.Figure, err error) {
 // the metric, because the median of the others would be biased.
 func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 	xs, unit := s.Axes[0].numbers()
-	y := measure.Metrics[slices.Index(metricNames(), p.Metric)].Label
+	x := s.Axes[0].Name + unit
+	y := metricLabel(p.Metric)
+	if p.Against != "" {
+		x = metricLabel(p.Against)
+	}
+
 	title := cmp.Or(p.Title, s.Description)
 	if title == "" {
 		title = fmt.Sprintf("%s: phase %q, %s (simulated)", s.Name, p.Phase, plot.Count(s.Seeds, "seed"))
 	}
 
 	lines := &plot.Lines{
-		Name: p.Name, Title: title, X: cmp.Or(p.XLabel, s.Axes[0].Name+unit), Y: y, LogX: p.LogX, LogY: p.LogY,
+		Name: p.Name, Title: title, X: cmp.Or(p.XLabel, x), Y: y, LogX: p.LogX, LogY: p.LogY,
 	}
 	panel := plot.Panel{Title: y}
 	for _, c := range s.Cells {
@@ -169,6 +179,14 @@ func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 		summary := harness.Summarize(r.Values(at, p.Metric))
 		if !selected || summary.Runs == 0 || summary.Runs < len(r.Values(at, "duration_s")) {
 			continue
+		}
+
+		if p.Against != "" {
+			against := harness.Summarize(r.Values(at, p.Against))
+			if against.Runs < summary.Runs {
+				continue
+			}
+			at.X = against.Median
 		}
 
 		value := plot.Value{Y: summary.Median, Low: summary.Low, High: summary.High}

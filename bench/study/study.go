@@ -100,7 +100,7 @@ func (s *Study) parse(overrides []spec.Setting) error {
 	d.KnownFields(true)
 	if err := d.Decode(&f); err != nil && !errors.Is(err, io.EOF) {
 		return fmt.Errorf("%w\nthe keys are description, scenario, set, axes, seeds and plots; those of a plot are "+
-			"metric, phase, where, name, title, xLabel, logX and logY", err)
+			"metric, against, phase, where, name, title, xLabel, logX and logY", err)
 	}
 
 	s.Description, s.Plots, s.Seeds = f.Description, f.Plots, *cmp.Or(f.Seeds, new(defaultSeeds))

@@ -26,6 +26,7 @@ import (
 
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/security"
 )
 
 // Version is the format version of model files. Other versions are rejected.
@@ -198,8 +199,29 @@ func (m *Model) Message(x world.Message) time.Duration {
 				ns += c.ClientEntryNs * float64(len(r.Entries))
 			}
 		}
+	case *proto.ReadManifestResponse:
+		ns += m.manifestNs(body, x.Server)
+	case *proto.ResolveRequest:
+		ns += m.operation(Other).ServerNs * float64(len(body.Operations))
 	}
 	return time.Duration(ns)
+}
+
+// Estimated costs of a dataset snapshot's manifest chunks, which calibration does not measure.
+const (
+	verifyKiBNs = 5000 // to hash and validate a chunk
+	proofNs     = 1000 // to compute the membership proof of one entry
+)
+
+// manifestNs returns the cost of reading a chunk like a small file, verifying it and, at the server,
+// proving its entries.
+func (m *Model) manifestNs(r *proto.ReadManifestResponse, server bool) float64 {
+	read := m.end(proto.Data_Read_FullMethodName, server)
+	ns := read.CallNs + (read.KiBNs+verifyKiBNs)*float64(len(r.Data))/1024
+	if server {
+		ns += proofNs * float64(len(r.Proofs)/security.ProofBytes)
+	}
+	return ns
 }
 
 // Operation kinds that are calibrated separately.

@@ -15,7 +15,7 @@ import (
 // It uses a dedicated node, so that its requests do not queue behind the workload. Policies are
 // added sequentially, because their order matters.
 func (r *run) startOperator() {
-	if len(r.Spec.Policies)+len(r.Spec.Jobs) == 0 {
+	if len(r.Spec.Policies)+len(r.Spec.Jobs) == 0 && !r.Spec.DatasetSnapshot {
 		return
 	}
 
@@ -32,12 +32,31 @@ func (r *run) startOperator() {
 		}
 	})
 
+	if r.Spec.DatasetSnapshot {
+		r.snapshotPending = true
+		n.Go("snapshot", func() { r.snapshotSharedFiles(n) })
+	}
+
 	r.meter.Report.Jobs = make([]measure.JobOutcome, len(r.Spec.Jobs))
 	for i, j := range r.Spec.Jobs {
 		out := &r.meter.Report.Jobs[i]
 		out.Job = strings.TrimSpace(j.Kind + " " + j.Path + " " + j.Target)
 		out.State = "not submitted"
 		n.Go("job", func() { r.trackJob(n, j, out) })
+	}
+}
+
+// snapshotSharedFiles tries to create the dataset snapshot of the shared files until it exists.
+func (r *run) snapshotSharedFiles(n *world.Node) {
+	ctx := context.Background()
+	c, err := r.Cluster.Client(n)
+	for err == nil && r.snapshotPending {
+		err = n.Sleep(ctx, spec.WarmUp)
+
+		// An attempt may take effect although it fails, so only the record counts.
+		_, _ = admin.For(c).CreateSnapshot(ctx, spec.SharedDir, spec.SharedSnapshot, admin.SnapshotOptions{})
+		_, missing := admin.For(c).Snapshot(ctx, spec.SharedDir, spec.SharedSnapshot)
+		r.snapshotPending = missing != nil
 	}
 }
 

@@ -45,7 +45,8 @@ type run struct {
 	injector *faults.Injector
 	checker  *checks.Checker
 
-	generatorErr error // why Scenario.Workload has not succeeded
+	generatorErr    error // why Scenario.Workload has not succeeded
+	snapshotPending bool  // the clients wait for Scenario.DatasetSnapshot
 }
 
 // Run runs a scenario. Incorrect cluster behavior is reported in Report.Violations. An error means

@@ -25,8 +25,9 @@ func errorText(err error) string {
 // instant.
 func (r *run) work(u *user.User) {
 	ctx := context.Background()
+	ramp := r.Spec.RampUp / time.Duration(r.Spec.Clients) * time.Duration(u.ID)
 	_ = u.Node.Sleep(ctx,
-		max(spec.WarmUp, u.Group.From)+
+		max(spec.WarmUp, u.Group.From)+ramp+
 			time.Duration(u.Rand.Float64()*float64(max(u.Group.Batch, 1))*float64(time.Second)/u.Group.Rate))
 	if !u.Connect() {
 		return
@@ -35,6 +36,10 @@ func (r *run) work(u *user.User) {
 	until := r.Spec.Duration
 	if u.Group.Until > 0 {
 		until = min(until, u.Group.Until)
+	}
+
+	for r.snapshotPending && r.World.Sched.Elapsed() < until {
+		_ = u.Node.Sleep(ctx, time.Second)
 	}
 
 	for n := 1; r.World.Sched.Elapsed() < until; n++ {

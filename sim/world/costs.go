@@ -51,6 +51,10 @@ func (k *call) end(server bool) *Node {
 // canceled.
 func (k *call) charge(server, sends bool, body any, size int) {
 	n := k.end(server)
+	if server && !sends && body != nil {
+		n.requests++
+	}
+
 	costs := n.w.Costs
 	if costs == nil {
 		return

@@ -75,6 +75,9 @@ func LogNormal(rng *rand.Rand, median time.Duration, spread float64) time.Durati
 	return time.Duration(float64(median) * math.Exp(spread*rng.NormFloat64()))
 }
 
+// Requests returns the number of messages that the node's servers have received, across restarts.
+func (n *Node) Requests() int64 { return n.requests }
+
 // CPUTime returns the total CPU time charged to the node, across restarts.
 func (n *Node) CPUTime() time.Duration { return n.used }
 

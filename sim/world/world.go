@@ -99,6 +99,7 @@ type Node struct {
 	disk        *disk
 	on          *Machine
 	used        time.Duration // total CPU time
+	requests    int64         // see Requests
 	queue       time.Duration // longest wait for a core since the last call of LongestQueue
 	busyUntil   time.Duration // when all charged work is done
 	idle        time.Duration // idle is the longest idle period since the node was last charged Costs.Idle.

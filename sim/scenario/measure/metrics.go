@@ -37,6 +37,7 @@ var Metrics = []Metric{
 	{"store_requests", "under-store requests"},
 	{"store_read_mb", "read from the under store (MB)"},
 	{"master_cores", "busiest master's CPU (cores)"},
+	{"master_requests_per_s", "requests to the masters per second"},
 	{"worker_cores", "busiest worker's CPU (cores)"},
 	{"utilization_pct", "accelerator utilization (%)"},
 	{"failover_ms", "time without a leader (ms)"},
@@ -51,6 +52,7 @@ type counters struct {
 	read, cached     int64 // bytes that clients read, and the part that workers had cached
 	store            store.Counts
 	masters, workers []time.Duration // CPU time
+	masterRequests   int64
 }
 
 func (m *Meter) readCounters() counters {
@@ -58,6 +60,7 @@ func (m *Meter) readCounters() counters {
 	c.read, c.cached = m.bytesRead()
 	for _, n := range m.Cluster.Masters {
 		c.masters = append(c.masters, n.CPUTime())
+		c.masterRequests += n.Requests()
 	}
 	for _, n := range m.Cluster.Workers {
 		c.workers = append(c.workers, n.CPUTime())
@@ -83,6 +86,7 @@ func (c counters) since(
 		"store_requests": float64(c.store.Requests - before.store.Requests),
 		"store_read_mb":  float64(c.store.ReadBytes-before.store.ReadBytes) / 1e6,
 		"master_cores":   busiest(c.masters, before.masters), "worker_cores": busiest(c.workers, before.workers),
+		"master_requests_per_s": float64(c.masterRequests-before.masterRequests) / seconds,
 	}
 
 	if succeeded+failed > 0 {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // Tables describes the large, read-only files in the under store that the scan operation reads.
@@ -38,6 +39,20 @@ const filesPerDirectory = 1000
 // SharedPath returns the path of the i-th shared file. It must match the patterns in SharedDataset.
 func SharedPath(i int) dfs.Path {
 	return dfs.Path(fmt.Sprintf("/shared/%04d/file-%07d", i/filesPerDirectory, i))
+}
+
+// The directory and the name of the snapshot that Scenario.DatasetSnapshot asks for.
+const (
+	SharedDir      = dfs.Path("/shared")
+	SharedSnapshot = "v1"
+)
+
+// ReadPath returns the path by which stat, read and list reach the i-th shared file.
+func (s *Scenario) ReadPath(i int) dfs.Path {
+	if !s.DatasetSnapshot {
+		return SharedPath(i)
+	}
+	return SharedDir.Join(snapshot.DirName).Join(SharedSnapshot) + SharedPath(i)[len(SharedDir):]
 }
 
 // SharedDataset describes the read-only files that are in the under store before the run starts, so

@@ -115,5 +115,6 @@ func (s *Scenario) NeedsJobs() bool {
 			n += g.Mix[name]
 		}
 	}
-	return n > 0 || slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == KindRetireWorker })
+	return n > 0 || s.DatasetSnapshot ||
+		slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind == KindRetireWorker })
 }

@@ -8,6 +8,7 @@ const (
 	clientBytes     = 48 << 10
 	connectionBytes = 4 << 10
 	fileBytes       = 2 << 10 // the metadata of a cached file, on the masters and the worker
+	manifestBytes   = 200     // of one file, in each client of a dataset snapshot
 	traceLineBytes  = 200
 	// collectorFactor leaves the garbage collector enough space to work efficiently.
 	collectorFactor = 1.5
@@ -26,7 +27,7 @@ func (s *Scenario) EstimateMemory() int64 {
 	} else {
 		var writes float64
 		for _, g := range s.ClientGroups() {
-			count := float64(g.Clients) * g.Rate * s.Duration.Seconds()
+			count := float64(g.Clients) * g.Rate * max(s.Duration-g.From-s.RampUp/2, 0).Seconds()
 			operations += count
 			writes += count * float64(g.Mix["write"]+g.Mix["replace"]) / float64(len(g.Choices))
 			writtenBytes += count * float64(g.Mix["write-large"]) / float64(len(g.Choices)) *
@@ -54,5 +55,8 @@ func (s *Scenario) EstimateMemory() int64 {
 	live := baseBytes + buffers +
 		workers*workerBytes + clients*clientBytes + min(operations, workers*clients)*connectionBytes +
 		copies*files*fileBytes + traceLength*traceLineBytes + cached + writtenBytes
+	if s.DatasetSnapshot {
+		live += clients * files * manifestBytes
+	}
 	return int64(min(collectorFactor*live, 1<<62))
 }

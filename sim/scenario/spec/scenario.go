@@ -79,6 +79,11 @@ type Traffic struct {
 	Zipf   float64        `yaml:"zipf,omitempty"`
 	Mix    map[string]int `yaml:"mix,omitempty"`
 	Groups []Group        `yaml:"groups,omitempty"`
+
+	// RampUp is the time over which the clients start, evenly spaced.
+	RampUp time.Duration `yaml:"rampUp,omitempty"`
+	// DatasetSnapshot makes stat, read and list reach the shared files through a dataset snapshot.
+	DatasetSnapshot bool `yaml:"datasetSnapshot,omitempty"`
 }
 
 // Data describes the files that clients read and write, and how they are cached.
@@ -249,7 +254,21 @@ func (s *Scenario) Check() error {
 		checkRange("tables.count", s.Tables.Count, 0, maxTables),
 		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
-		s.FUSE.check(), s.checkBuggify(), s.validatePolicies(), s.validateJobs(), s.checkRecovery())
+		s.FUSE.check(), s.checkBuggify(), s.validatePolicies(), s.validateJobs(), s.checkRecovery(),
+		s.checkStart())
+}
+
+// checkStart validates the keys that delay the clients' first operations.
+func (s *Scenario) checkStart() error {
+	switch {
+	case s.RampUp < 0 || (s.RampUp > 0 && s.RampUp >= s.Duration):
+		return fmt.Errorf("rampUp is %v: want a time within the duration", s.RampUp)
+	case s.Workload != nil && (s.RampUp > 0 || s.DatasetSnapshot):
+		return errors.New("rampUp and datasetSnapshot cannot be combined with workload: use mix or groups")
+	case s.DatasetSnapshot && s.Files == 0:
+		return errors.New("datasetSnapshot needs shared files: set files")
+	}
+	return nil
 }
 
 // RoughModel is the value of Scenario.Model that selects uncalibrated costs. They are faster to

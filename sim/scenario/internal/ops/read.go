@@ -5,7 +5,6 @@ import (
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
-	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -22,10 +21,10 @@ func stat(ctx context.Context, u *user.User) error {
 		return nil
 	}
 
-	s, err := u.Client.Stat(ctx, string(spec.SharedPath(i)))
+	s, err := u.Client.Stat(ctx, string(u.Run.Spec.ReadPath(i)))
 	if dfs.IsKind(err, dfs.NotFound) || (err == nil && s.Length != int64(u.Run.Spec.FileSize)) {
 		u.Run.Violations.Report("acknowledged", "client %d: wrong status of the shared file %s: %+v, %v",
-			u.ID, spec.SharedPath(i), s, err)
+			u.ID, u.Run.Spec.ReadPath(i), s, err)
 	}
 	return err
 }
@@ -35,7 +34,7 @@ func read(ctx context.Context, u *user.User) error {
 	p, own := u.PickOwn()
 	if i, ok := u.PickShared(); ok && (!own || u.Rand.IntN(2) == 0) {
 		c := u.Run.SharedContent(i)
-		return u.ReadAndCheck(ctx, c.Name, &oracle.File{Content: c})
+		return u.ReadAndCheck(ctx, u.Run.Spec.ReadPath(i), &oracle.File{Content: c})
 	}
 	if !own {
 		return nil
@@ -56,7 +55,7 @@ func list(ctx context.Context, u *user.User) error {
 		if !ok {
 			return nil
 		}
-		dir = spec.SharedPath(i).Parent()
+		dir = u.Run.Spec.ReadPath(i).Parent()
 	}
 
 	var opts []client.ListOption
