@@ -67,12 +67,13 @@ func (f *File) siblings() (files []*File) {
 }
 
 // lockRequest builds the request to lock this handle's file. If this mount has removed the file,
-// the request has no path, and the lock applies only within this mount.
+// or it is in a dataset snapshot, the request has no path, and the lock applies only within this
+// mount.
 func (h *Handle) lockRequest(l dfs.Lock) (filelock.Request, error) {
 	f := h.file
 	path, err := f.env.Inodes.Path(f.kernelNode())
-	if dfs.IsKind(err, dfs.NotFound) {
-		err = nil
+	if dfs.IsKind(err, dfs.NotFound) || f.kernelNode().InSnapshot() {
+		path, err = "", nil
 	}
 	return filelock.Request{Lock: l, File: f.lockedInode(), Path: path, Sync: h.FlushForHandoff}, err
 }
@@ -104,6 +105,10 @@ func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 	f.locks.used.Store(true)
 	if _, err := locks.Lock(ctx, r); err != nil {
 		return err
+	}
+
+	if f.kernelNode().InSnapshot() { // The file cannot change, even if a crash loses the lock.
+		return nil
 	}
 
 	err = f.refreshAfterLock()

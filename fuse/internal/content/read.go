@@ -88,7 +88,7 @@ func (f *File) replaceBase(base *version.Reader) bool {
 	f.lock()
 	defer f.unlock()
 
-	if f.open == nil {
+	if f.open == nil || f.kernelNode().InSnapshot() {
 		return false
 	}
 
@@ -109,7 +109,7 @@ func (f *File) replaceBase(base *version.Reader) bool {
 //
 // A small file is read at once, which its first READ would have done. For a large one, the under
 // store is asked unless the file is cached whole. A file that was read before is usually in the
-// kernel's page cache, and is checked only now and then.
+// kernel's page cache, and is checked only now and then. A dataset snapshot has no newer version.
 func (h *Handle) Confirm() bool {
 	f, env := h.file, h.file.env
 	f.mu.Lock()
@@ -122,7 +122,7 @@ func (h *Handle) Confirm() bool {
 	if h.readable && pages.shrunk { // The node has shrunk since this open chose it.
 		return false
 	}
-	if h.writable || h.backingID != 0 || edited || s.Length == 0 {
+	if h.writable || h.backingID != 0 || edited || s.Length == 0 || s.Snapshot != nil {
 		return true
 	}
 

@@ -128,7 +128,7 @@ type restorer struct {
 // once requests are being served.
 func (e *Env) Restore(records *recovery.Records) (finish func(), err error) {
 	// The version of a closed file is not recorded, so its next open needs a new node.
-	e.Inodes.Each(func(n *inode.Node) { Of(n).pages.stale = !n.IsDir() })
+	e.Inodes.Each(func(n *inode.Node) { Of(n).pages.stale = !n.IsDir() && !n.InSnapshot() })
 
 	r := &restorer{env: e, dataLost: make(map[*File]bool), failed: make(map[*File]bool)}
 	e.Staging.Restore(records)

@@ -144,7 +144,7 @@ func (f *File) extendBacking() {
 func (f *File) catchUpWithAppendsIf(needed func() bool) {
 	f.mu.Lock()
 	o := f.open
-	skips := o == nil || f.isDirty() || f.pages.stale || !needed()
+	skips := o == nil || f.isDirty() || f.pages.stale || f.node.InSnapshot() || !needed()
 	f.mu.Unlock()
 
 	if skips {

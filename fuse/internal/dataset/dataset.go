@@ -38,11 +38,9 @@ func New(cfg metadata.Config) *FS {
 // version is the file version that a node represents.
 type version struct {
 	status atomic.Pointer[dfs.FileStatus] // nil for a directory
-	// directory is the last status of a directory, which is used only while the masters are down.
-	directory atomic.Pointer[dfs.FileStatus]
-	served    atomic.Bool // the kernel has read data of this version
-	gone      atomic.Bool // a read has found that the version no longer exists
-	listed    atomic.Bool // the kernel learned of this file from a directory listing
+	served atomic.Bool                    // the kernel has read data of this version
+	gone   atomic.Bool                    // a read has found that the version no longer exists
+	listed atomic.Bool                    // the kernel learned of this file from a directory listing
 
 	mu     sync.Mutex   // held to change status
 	reader *client.File // shared by the reads of a large file
@@ -63,7 +61,6 @@ func (fs *FS) Visible(s *dfs.FileStatus) bool { return s.IsDir() || s.Completed 
 // repeated lookup creates a new node.
 func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus) {
 	if s.IsDir() {
-		versionOf(n).directory.Store(s)
 		return n, s
 	}
 
@@ -118,12 +115,9 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 		return nil, true, err
 	}
 
-	s, err = fuseclient.For(fs.Callers.Client(caller)).StatOrKnown(context.Background(), path, fs.Known(n))
+	s, err = fs.StatNode(context.Background(), fs.Callers.Client(caller), n, path, fs.Known(n))
 	if n.ID != inode.RootID && (dfs.IsKind(err, dfs.NotFound) || (err == nil && s.ID != fs.Inodes.InodeOf(n))) {
 		return nil, true, metadata.ErrReplaced(path)
-	}
-	if err == nil {
-		versionOf(n).directory.Store(s)
 	}
 	return s, false, err
 }
@@ -131,10 +125,10 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 // Known implements metadata.Profile.
 func (fs *FS) Known(n *inode.Node) *dfs.FileStatus {
 	v := versionOf(n)
-	if v.gone.Load() {
+	if v.gone.Load() || n.InSnapshot() { // The client resolves dataset snapshots without the masters.
 		return nil
 	}
-	return cmp.Or(v.status.Load(), v.directory.Load())
+	return cmp.Or(v.status.Load(), n.Directory.Load())
 }
 
 // Evict implements metadata.Profile. The kernel never forgets a node that it is reading.
@@ -163,6 +157,11 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 	n := fs.Inodes.Get(in.NodeId)
 	if n == nil || versionOf(n).status.Load() == nil {
 		return nil, fuse.EBADF
+	}
+
+	if n.InSnapshot() {
+		defer versionOf(n).served.Store(true)
+		return fs.ReadInSnapshot(n, buf, func() (int, error) { return fs.read(n, buf, int64(in.Offset)) })
 	}
 
 	// The kernel can repeat a failed page fault many times, and each would ask the under store.

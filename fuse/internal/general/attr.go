@@ -43,6 +43,9 @@ func (fs *FS) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) 
 	if n == nil {
 		return fuse.ENOENT
 	}
+	if fs.Inodes.IsVirtual(n) {
+		return fuse.EROFS
+	}
 
 	if err := fs.checkAccessChange(in, n); err != nil {
 		return fs.Errno(err)
@@ -204,6 +207,9 @@ func (fs *FS) killPriv(caller fuse.Caller, n *inode.Node) error {
 
 // SetXAttr implements fuse.RawFileSystem.
 func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, value []byte) fuse.Status {
+	if fs.Inodes.IsVirtual(fs.Inodes.Get(in.NodeId)) {
+		return fuse.EROFS
+	}
 	if fs.noXattrs {
 		return fuse.Status(syscall.ENOTSUP)
 	}
@@ -244,6 +250,10 @@ func (fs *FS) SetXAttr(_ <-chan struct{}, in *fuse.SetXAttrIn, name string, valu
 
 // RemoveXAttr implements fuse.RawFileSystem.
 func (fs *FS) RemoveXAttr(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.Status {
+	if fs.Inodes.IsVirtual(fs.Inodes.Get(header.NodeId)) {
+		return fuse.EROFS
+	}
+
 	path, err := fs.VerifiedPath(header)
 	if err == nil {
 		name = cmp.Or(fs.ACLXattr(name), inode.Escape(name))

@@ -71,6 +71,9 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 // Tmpfile implements O_TMPFILE. The file exists only in the staging directory until it is linked.
 func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut) fuse.Status {
 	defer fs.releaseLeaked(&in.InHeader)
+	if fs.Inodes.IsVirtual(fs.Inodes.Get(in.NodeId)) {
+		return fuse.EROFS
+	}
 	if err := fs.applyUmask(&in.InHeader, &in.Mode, in.Umask); err != nil {
 		return fs.Errno(err)
 	}
@@ -109,6 +112,9 @@ func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadRes
 	h := fs.Handle(in.Fh)
 	if h == nil {
 		return nil, fuse.EBADF
+	}
+	if n := h.Node(); n.InSnapshot() {
+		return fs.ReadInSnapshot(n, buf, func() (int, error) { return h.Read(buf, int64(in.Offset)) })
 	}
 	if h.Direct() && in.ReadFlags&fuse.READ_LOCKOWNER != 0 { // A page fault has no owner.
 		h.BeforeDirectRead(int64(in.Offset) + int64(len(buf)))
@@ -161,7 +167,7 @@ func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	}
 
 	flush := h.Flush
-	if s := content.Of(h.Node()).LastStatus(); s.Length == 0 && !fs.readOnly {
+	if s := content.Of(h.Node()).LastStatus(); s.Length == 0 && !fs.readOnly && s.Snapshot == nil {
 		// sync(1) opens files read-only, so the caller's permission counts too.
 		if h.Writable() || fs.Callers.MayOpen(in.Caller, s, syscall.O_WRONLY) {
 			flush = h.FlushEmpty

@@ -20,12 +20,10 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/content"
-	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/staging"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -69,7 +67,7 @@ func New(cfg Config) *FS {
 	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true, ShareHardLinks: true})
 	files.Inodes = base.Inodes
 	files.Handles = base.Handles
-	nodes.callers = base.Callers
+	nodes.base = base
 
 	return &FS{
 		FS: base, Files: files, nodes: nodes, disconnected: cfg.Disconnected,
@@ -93,9 +91,9 @@ func (fs *FS) Close() { fs.Files.Close() }
 // nodes implements metadata.Profile. It combines the cluster's status of a file with this mount's
 // unflushed changes.
 type nodes struct {
-	files   *content.Env
-	callers *identity.Callers
-	ttl     time.Duration
+	files *content.Env
+	base  *metadata.FS
+	ttl   time.Duration
 }
 
 func (p *nodes) NewPrivate(n *inode.Node) any { return p.files.NewFile(n) }
@@ -177,7 +175,7 @@ func (p *nodes) clusterStatusOr(
 		known = nil
 	}
 
-	s, err = fuseclient.For(p.callers.Client(caller)).StatOrKnown(ctx, path, known)
+	s, err = p.base.StatNode(ctx, p.base.Callers.Client(caller), n, path, known)
 	if known != nil && s == known {
 		return known, false, nil
 	}

@@ -18,9 +18,17 @@ import (
 // renameNoReplace is RENAME_NOREPLACE in the FUSE protocol.
 const renameNoReplace = 1
 
+// pathToChange returns the path of an entry that is to be added or removed.
+func (fs *FS) pathToChange(dir uint64, name string) (dfs.Path, error) {
+	if fs.Inodes.Get(dir).InSnapshot() {
+		return "", syscall.EROFS
+	}
+	return fs.Inodes.ChildPath(dir, name)
+}
+
 // prepareCreate returns the path of a new entry, and applies the umask and MinModes to its mode.
 func (fs *FS) prepareCreate(header *fuse.InHeader, name string, mode *uint32, umask uint32) (dfs.Path, error) {
-	path, err := fs.Inodes.ChildPath(header.NodeId, name)
+	path, err := fs.pathToChange(header.NodeId, name)
 	if err != nil {
 		return "", err
 	}
@@ -101,7 +109,7 @@ func (fs *FS) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name str
 		return fuse.EPERM
 	}
 
-	path, err := fs.Inodes.ChildPath(header.NodeId, name)
+	path, err := fs.pathToChange(header.NodeId, name)
 	target = inode.Escape(target)
 	if err == nil {
 		c := fs.Callers.Client(header.Caller)
@@ -117,11 +125,14 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	if n == nil {
 		return fuse.ENOENT
 	}
+	if fs.Inodes.IsVirtual(n) {
+		return fuse.EROFS
+	}
 	if fs.noHardLinks && !fs.Inodes.IsTemporary(n) {
 		return fuse.EPERM
 	}
 
-	path, err := fs.Inodes.ChildPath(in.NodeId, name)
+	path, err := fs.pathToChange(in.NodeId, name)
 	if err != nil {
 		return fs.Errno(err)
 	}
@@ -188,7 +199,7 @@ func (fs *FS) Rmdir(_ <-chan struct{}, header *fuse.InHeader, name string) fuse.
 // remove implements unlink(2) and rmdir(2). It updates the inode table only after the cluster has
 // removed the entry, so that the node keeps its path if the removal fails.
 func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions) error {
-	path, err := fs.Inodes.ChildPath(header.NodeId, name)
+	path, err := fs.pathToChange(header.NodeId, name)
 	if err != nil {
 		return err
 	}
@@ -226,12 +237,12 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 		return fuse.EINVAL
 	}
 
-	from, err := fs.Inodes.ChildPath(in.NodeId, oldName)
+	from, err := fs.pathToChange(in.NodeId, oldName)
 	if err != nil {
 		return fs.Errno(err)
 	}
 
-	to, err := fs.Inodes.ChildPath(in.Newdir, newName)
+	to, err := fs.pathToChange(in.Newdir, newName)
 	if err != nil {
 		return fs.Errno(err)
 	}

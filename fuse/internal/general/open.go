@@ -25,6 +25,9 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 	}
 	defer fs.releaseLeaked(&in.InHeader)
 
+	if n.InSnapshot() && content.OpensForWriting(in.Flags) {
+		return fuse.EROFS
+	}
 	if in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY {
 		fs.syncBeforeWrite(in.Caller, n)
 	}

@@ -24,6 +24,13 @@ func (r *record) code(c *recovery.Codec) {
 	c.Text((*string)(&r.remainingPath))
 	c.Flags(&r.unlinked, &r.stale, &r.hardLinked)
 	c.AtomicFlag(&r.dir)
+
+	snapshotID := r.Snapshot()
+	recovery.Int(c, &snapshotID)
+	if c.Decoding() {
+		r.snapshot.Store(snapshotID)
+	}
+
 	if n := c.Len(len(r.dentries)); c.Decoding() {
 		r.dentries = make([]Dentry, n)
 	}
@@ -183,7 +190,7 @@ func (t *Table) CheckRecords() error {
 	defer t.mu.Unlock()
 
 	for _, n := range t.nodes {
-		if n.ID == RootID && n.times == nil { // An unmodified root has no record.
+		if n.ID == RootID && n.times == nil && !n.InSnapshot() { // An unmodified root has no record.
 			continue
 		}
 		if r := t.recordLocked(n); !t.state.Matches(n.slot, r.code) {

@@ -32,8 +32,8 @@ import (
 const RootID = 1
 
 // firstTemporary is the lowest of the placeholder inode numbers for O_TMPFILE files, which do not
-// exist in the cluster until they are linked.
-const firstTemporary = 1 << 62
+// exist in the cluster until they are linked. They end below snapshot.FirstDerivedID.
+const firstTemporary = 1 << 61
 
 // Node is a file or directory that the kernel references.
 type Node struct {
@@ -53,8 +53,15 @@ type Node struct {
 	Leased atomic.Bool
 	// Permissions is a hash of the permissions last sent to the kernel, or 0.
 	Permissions atomic.Uint64
+	// Directory is the last status of a directory, for use while the masters are down.
+	Directory atomic.Pointer[dfs.FileStatus]
+	// Revalidated is when a master was last asked about DIR/.snapshot. ContentLost is when a read in
+	// a dataset snapshot last found the file's object gone. Both are in Unix nanoseconds.
+	Revalidated, ContentLost atomic.Int64
 
-	dir atomic.Bool
+	dir             atomic.Bool
+	leadsToSnapshot atomic.Bool
+	snapshot        atomic.Uint64
 
 	// The table's mutex guards the remaining fields.
 
@@ -277,7 +284,7 @@ func (t *Table) InodeOf(n *Node) dfs.InodeID {
 }
 
 // IsTemporary reports whether n is an O_TMPFILE file that has not been linked yet.
-func (t *Table) IsTemporary(n *Node) bool { return t.InodeOf(n) >= firstTemporary }
+func (t *Table) IsTemporary(n *Node) bool { return t.InodeOf(n) >= firstTemporary && !t.IsVirtual(n) }
 
 // HasHardLinks reports whether n's file is known to have, or to have had, several links.
 func (t *Table) HasHardLinks(n *Node) bool {
@@ -300,6 +307,7 @@ type Entry struct {
 	Dentry
 	Inode      dfs.InodeID
 	Generation uint64 // the value of Table.Generation before the RPC was sent
+	Snapshot   uint64 // the ID of its dataset snapshot, or 0
 	Dir        bool
 	Listed     bool // the entry comes from a listing
 	HardLinked bool // all links of the file share one node
@@ -348,6 +356,9 @@ func (t *Table) Enter(e Entry) *Node {
 
 	if e.Dir {
 		n.dir.Store(true)
+	}
+	if e.Snapshot != 0 {
+		n.setSnapshot(e.Snapshot)
 	}
 
 	n.lookups++

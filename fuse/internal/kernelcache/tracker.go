@@ -67,7 +67,7 @@ func NewTracker(inodes *inode.Table) *Tracker {
 }
 
 // Start enables the tracker and forwards c's invalidations to the kernel until done is closed. If
-// resumed is set, it first invalidates every node, because the crashed daemon's leases are gone.
+// resumed is set, it first invalidates live nodes, because the crashed daemon's leases are gone.
 func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, resumed bool) {
 	go t.names.run(done, func(id uint64, old inode.Dentry) {
 		current, known := t.inodes.DentryOf(id)
@@ -88,8 +88,10 @@ func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, r
 	go t.sweepLoop(done, fuseclient.For(c).OnInvalidate(t.invalidate))
 	if resumed {
 		t.inodes.Each(func(n *inode.Node) {
-			n.Leased.Store(true)
-			t.enqueue(grant{node: n})
+			if !n.InSnapshot() {
+				n.Leased.Store(true)
+				t.enqueue(grant{node: n})
+			}
 		})
 	}
 	t.enabled.Store(true)

@@ -47,6 +47,10 @@ func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 	atime, ctime := fs.Inodes.Times(n, s)
 	out.SetTimes(&atime, &s.ModTime, &ctime)
 	n.Permissions.Store(identity.HashPermissions(s))
+	if s.IsDir() {
+		n.Directory.Store(s)
+	}
+
 	out.Uid = fs.Callers.UID(s.Owner)
 	out.Gid = fs.Callers.GID(s.Group)
 }

@@ -74,7 +74,7 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 
 	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
 	out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID)
-	if fs.caching.KeepListings {
+	if n.InSnapshot() || (fs.caching.KeepListings && !fs.Inodes.IsVirtual(n)) {
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return fuse.OK
@@ -128,9 +128,16 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 
 	for {
 		s, err := d.take()
-		if s == nil || err != nil {
+		switch {
+		case err != nil:
 			return fs.Errno(err)
+		case s == nil: // The end, too, must be that of the directory's own dataset snapshot.
+			return fs.Errno(fs.checkSnapshot(d.client, d.node))
+		case leavesSnapshot(d.node, s):
+			d.close()
+			return fs.Errno(ErrReplaced(s.Path))
 		}
+
 		if !fs.profile.Visible(s) {
 			continue
 		}

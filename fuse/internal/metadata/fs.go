@@ -19,9 +19,9 @@ import (
 	"github.com/forebay/forebay/fuse/internal/kernelcache"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // Kernel receives invalidations. See server.Conn.
@@ -177,9 +177,13 @@ func ErrReplaced(path dfs.Path) error {
 }
 
 // Lookup implements fuse.RawFileSystem. A missing name is an error instead of a negative entry, so
-// a file that another client creates is found at once.
+// a file that another client creates is found at once. Dataset snapshots are the exception.
 func (fs *FS) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
-	if fs.isReplaced(header.Caller, fs.Inodes.Get(header.NodeId)) {
+	dir := fs.Inodes.Get(header.NodeId)
+	if dir.InSnapshot() {
+		return fs.lookUpInSnapshot(header, dir, name, out)
+	}
+	if fs.isReplaced(header.Caller, dir) {
 		return fuse.Status(syscall.ESTALE)
 	}
 	return fs.Resolve(header, name, out)
@@ -198,13 +202,17 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 		generation := fs.Inodes.Generation()
 		at := inode.Dentry{Parent: header.NodeId, Name: name}
 		var known *dfs.FileStatus
-		if n := fs.Inodes.At(at); n != nil {
-			known = fs.profile.Known(n)
+		old := fs.Inodes.At(at)
+		if old != nil {
+			known = fs.profile.Known(old)
 		}
 
-		s, err := fuseclient.For(c).StatOrKnown(context.Background(), path, known)
+		s, err := fs.StatNode(context.Background(), c, old, path, known)
 		if err != nil {
 			return fs.Errno(err)
+		}
+		if leavesSnapshot(fs.Inodes.Get(header.NodeId), s) {
+			return fs.Errno(ErrReplaced(path))
 		}
 		if !fs.profile.Visible(s) {
 			return fuse.ENOENT
@@ -215,7 +223,9 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 			continue
 		}
 
-		if fs.Leases.Enabled() {
+		if snapshot.IsRoot(s) {
+			out.SetEntryTimeout(grantTimeout(c, s))
+		} else if fs.Leases.Enabled() && !n.InSnapshot() {
 			timeout := max(fs.TTL, fs.Leases.Timeout(c, n, path, s))
 			out.SetAttrTimeout(timeout)
 			if out.EntryTimeout() > 0 {
@@ -232,6 +242,7 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 // no lookup count.
 func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inode.Node, *dfs.FileStatus) {
 	e.Inode, e.Dir, e.HardLinked = s.ID, s.IsDir(), s.Links > 1 && fs.caching.ShareHardLinks
+	e.Snapshot = snapshotOf(s)
 	n := fs.Inodes.Enter(e)
 	if n != nil {
 		n, s = fs.profile.Bind(n, s, e.Listed)
@@ -241,6 +252,16 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 	}
 
 	out.NodeId = n.ID
+	fs.FillAttr(n, s, &out.Attr)
+	if n.InSnapshot() {
+		n.NameCached.Store(true)
+		out.SetAttrTimeout(forever)
+		if fs.Inodes.Get(e.Parent).InSnapshot() {
+			out.SetEntryTimeout(forever)
+		}
+		return n, s
+	}
+
 	// Do not let the kernel cache the names of a hard-linked file. OPEN does not identify the link
 	// that was used, so the daemon relies on seeing a lookup just before it.
 	if e.Dir || (!e.HardLinked && !fs.IsContended(e.Dentry)) {
@@ -251,7 +272,6 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 	}
 
 	out.SetAttrTimeout(fs.TTL)
-	fs.FillAttr(n, s, &out.Attr)
 	return n, s
 }
 
@@ -274,7 +294,7 @@ func (fs *FS) isReplaced(caller fuse.Caller, dir *inode.Node) bool {
 	if err != nil {
 		return false
 	}
-	s, err := fs.Callers.Client(caller).Stat(context.Background(), string(path))
+	s, err := fs.StatNode(context.Background(), fs.Callers.Client(caller), dir, path, nil)
 	return err == nil && fs.Inodes.InodeOf(dir) != s.ID
 }
 
@@ -299,9 +319,14 @@ func (fs *FS) ReplyAttr(
 	fs.FillAttr(n, s, &out.Attr)
 	out.SetTimeout(fs.TTL)
 
-	if unlinked {
+	switch {
+	case unlinked:
 		out.Nlink = 0
-	} else if fs.Leases.Enabled() {
+	case s.Snapshot != nil && n.ID == inode.RootID:
+		out.SetTimeout(grantTimeout(fs.Callers.Client(caller), s))
+	case s.Snapshot != nil:
+		out.SetTimeout(forever)
+	case fs.Leases.Enabled():
 		out.SetTimeout(max(fs.TTL, fs.Leases.Timeout(fs.Callers.Client(caller), n, s.Path, s)))
 	}
 	return fuse.OK

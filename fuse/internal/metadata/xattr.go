@@ -143,8 +143,9 @@ func (fs *FS) FetchACL(header *fuse.InHeader, name string) (dfs.ACL, error) {
 	}
 
 	xattrs := s.Xattr
-	if path, err := fs.Inodes.Path(n); err == nil && !unlinked && fs.caching.Revalidate {
-		if current, err := fs.Client.Stat(context.Background(), string(path)); err == nil && current.ID == s.ID {
+	if path, err := fs.Inodes.Path(n); err == nil && !unlinked && fs.caching.Revalidate && !n.InSnapshot() {
+		current, err := fs.StatNode(context.Background(), fs.Client, n, path, nil)
+		if err == nil && current.ID == s.ID {
 			xattrs = current.Xattr
 		} else if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			return nil, err

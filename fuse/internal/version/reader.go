@@ -39,10 +39,11 @@ type Source struct {
 type Reader struct {
 	Lineage Lineage
 
-	source  *Source
-	locator Locator
-	version dfs.FileVersion
-	length  int64
+	source     *Source
+	locator    Locator
+	version    dfs.FileVersion
+	length     int64
+	inSnapshot bool // the file is in a dataset snapshot, so its status cannot change
 	// replaced is set once a read has failed, and the cluster has a newer version. Further reads
 	// fail at once, because the kernel can repeat a failed page fault many times.
 	replaced atomic.Bool
@@ -78,7 +79,9 @@ func (src *Source) Open(s *dfs.FileStatus, l Locator) *Reader {
 // OpenUnlocated is like Open for a status that has only the right version and length, such as that
 // of a version that this mount has just written. The first read asks l for the rest.
 func (src *Source) OpenUnlocated(s *dfs.FileStatus, lineage Lineage, l Locator) *Reader {
-	return &Reader{Lineage: lineage, source: src, locator: l, version: s.File(), length: s.Length}
+	return &Reader{
+		Lineage: lineage, source: src, locator: l, version: s.File(), length: s.Length, inSnapshot: s.Snapshot != nil,
+	}
 }
 
 // located reports whether r has a status from the cluster.
@@ -164,7 +167,7 @@ func (r *Reader) read(ctx context.Context, p []byte, offset int64) error {
 	}
 
 	err := r.readLocated(ctx, p, offset)
-	if !dfs.IsKind(err, dfs.Stale) {
+	if !dfs.IsKind(err, dfs.Stale) || r.inSnapshot {
 		return err
 	}
 

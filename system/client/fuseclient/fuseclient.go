@@ -36,6 +36,12 @@ func (c *Client) LeaseRemaining(path dfs.Path, status *dfs.FileStatus) time.Dura
 	return c.cache.LeaseRemaining(c.view, path, status)
 }
 
+// GrantRemaining returns how long the client would go on returning status, an entry of a dataset
+// snapshot, if the snapshot had been removed.
+func (c *Client) GrantRemaining(status *dfs.FileStatus) time.Duration {
+	return parts.Of(c.client).Snapshots.Remaining(c.view, status)
+}
+
 // OnInvalidate calls listener for each invalidated path until stop is called. below is set if
 // everything under path is invalid too. When the client loses contact with the leader, it
 // invalidates the whole root. listener must not block or call the client, because another client's

@@ -32,12 +32,14 @@ func (c *Client) StatOrKnown(ctx context.Context, path dfs.Path, known *dfs.File
 	if known == nil {
 		return c.view.Stat(ctx, path, nil)
 	}
-	if lasted, _ := c.Outage(); lasted >= knownStatusTimeout {
+
+	lasted, _ := c.Outage()
+	if lasted >= knownStatusTimeout {
 		return known, nil
 	}
 
 	conn := c.view.Conn
-	first, cancel := conn.Host.WithTimeout(ctx, knownStatusTimeout)
+	first, cancel := conn.Host.WithTimeout(ctx, knownStatusTimeout-lasted)
 	defer cancel()
 	s, err := c.view.Stat(first, path, nil)
 	if !dfs.IsKind(err, dfs.DeadlineExceeded) {

@@ -118,6 +118,23 @@ func (r *Resolver) usable(ctx context.Context, view *session.View, path dfs.Path
 	return nil, nil
 }
 
+// Remaining returns how long view may use the grant behind s without a master's answer.
+func (r *Resolver) Remaining(view *session.View, s *dfs.FileStatus) time.Duration {
+	g := r.held(view, s.Path)
+	if g == nil || idOf(g.reader) != s.Snapshot.ID {
+		return 0
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	limit := time.Duration(g.reader.Grant.LeaseNs)
+	if g.superseded != nil && r.conn.Host.Now().Sub(g.confirming) >= confirmationWait { // No master answers.
+		limit = security.ReadTokenLifetime
+	}
+	return max(limit-r.age(g), 0)
+}
+
 func (r *Resolver) age(g *grant) time.Duration { return r.conn.Host.Now().Sub(g.requested).Abs() }
 
 // startConfirmation starts to confirm g, unless that has begun. It returns g.superseded, and how

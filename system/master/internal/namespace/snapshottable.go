@@ -185,6 +185,10 @@ func (t *SnapshotTable) dependingOn(p dfs.Path) *proto.DatasetSnapshot {
 	return nil
 }
 
+// Keeps reports whether p is a directory that a snapshot keeps in the namespace. In an object store
+// a sync could not change its status, so the readers of a snapshot cause no requests to the store.
+func (t *SnapshotTable) Keeps(p dfs.Path) bool { return t.dependingOn(p) != nil }
+
 // CheckMovable returns NotEmpty if a snapshot needs one of the directories to stay in its place and
 // in its under store.
 func (t *SnapshotTable) CheckMovable(op string, dirs ...dfs.Path) error {

@@ -307,13 +307,19 @@ func (d *daemon) retryWhileDown(ctx context.Context, try func() error) error {
 	}
 }
 
-// checkRoot returns an error unless root is a directory.
-func checkRoot(ctx context.Context, c *client.Client, root dfs.Path) error {
-	s, err := hostclient.NoFollow(c).Stat(ctx, string(root))
-	if err == nil && !s.IsDir() {
-		return dfs.Errorf(dfs.NotDirectory, "mount", string(root), "only directories can be mounted")
+// checkRoot returns an error unless o.Root is a directory. In a dataset snapshot, it sets
+// o.ReadOnly.
+func checkRoot(ctx context.Context, c *client.Client, o *fuse.Options) error {
+	s, err := hostclient.NoFollow(c).Stat(ctx, string(o.Root))
+	if err != nil {
+		return err
 	}
-	return err
+	if !s.IsDir() {
+		return dfs.Errorf(dfs.NotDirectory, "mount", string(o.Root), "only directories can be mounted")
+	}
+
+	o.ReadOnly = o.ReadOnly || s.Snapshot != nil
+	return nil
 }
 
 // serve mounts the configured cluster, and returns nil once the file system is unmounted. When ctx
@@ -369,7 +375,7 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 	if !o.Supervisor.Resuming() {
 		// Skip this check when resuming after a crash. Applications are blocked until the daemon
 		// serves again, and their requests may not need the cluster.
-		if err := d.retryWhileDown(ctx, func() error { return checkRoot(ctx, c, o.Root) }); err != nil {
+		if err := d.retryWhileDown(ctx, func() error { return checkRoot(ctx, c, &o) }); err != nil {
 			return err
 		}
 	}
