@@ -3,7 +3,9 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -332,4 +334,118 @@ func TestSnapshotJobRemoval(t *testing.T) {
 	r.wantProblem("is damaged")
 	r.remove("v1")
 	r.wantNoRepository()
+}
+
+// TestSnapshotJobCanceled checks that a canceled creation is cleaned up although another one
+// follows at once, and that a cleanup that does not finish is reported.
+func TestSnapshotJobCanceled(t *testing.T) {
+	r := newSnapshotRig(t, 1, true, 100, 100)
+	slow := admin.SnapshotOptions{Copy: true, MaxRequests: 10}
+	interrupt := func(name string) (cleanup uint64) {
+		id := r.start(name, slow)
+		r.advance(15 * time.Second)
+		r.control(id, proto.ControlJobRequest_CANCEL)
+		return id + 1
+	}
+
+	r.control(interrupt("v1"), proto.ControlJobRequest_CANCEL)
+	r.wantProblem("snapshot prune /data")
+	r.advance(repository.LockLifetime)
+	r.finish(interrupt("v1"))
+	r.wantNoRepository()
+
+	cleanup := interrupt("v1")
+	r.create("v1", slow)
+	if j := r.waitForJob(cleanup); j.Counts.Removed == 0 {
+		t.Errorf("job = %v, want it to remove copies", j)
+	}
+	r.wantDamage("v1")
+}
+
+// TestSnapshotJobWithoutVersionID checks an object that a versioned bucket lists without an ID.
+func TestSnapshotJobWithoutVersionID(t *testing.T) {
+	r := newSnapshotRig(t, 1, true, 3, 3)
+	r.create("v1", admin.SnapshotOptions{})
+	r.c.Store.HideVersionIDs("data/0000/f000001")
+	r.wantDamage("v1")
+
+	if got := r.create("v2", admin.SnapshotOptions{}); got.Protection != "none" || len(got.Warnings) != 1 {
+		t.Errorf("snapshot = %+v, want it unprotected, with a warning", got)
+	}
+	r.putObjects(7, "data/0000/f000001", "data/0000/f000002")
+	r.wantDamage("v2", "CHANGED 0000/f000001")
+}
+
+// TestSnapshotJobInForeignDirectory checks repositories that other users of a file system control.
+func TestSnapshotJobInForeignDirectory(t *testing.T) {
+	r := newSnapshotRig(t, 1, false, 1, 1)
+	for i, a := range []ufs.Attributes{{Owner: "eve", Mode: 0o755}, {Mode: 0o777}} {
+		name := strconv.Itoa(i)
+		place := dfs.Root.Join(name)
+		r.step("plant", func(ctx context.Context) error {
+			s := r.c.Store.On(r.n)
+			return errors.Join(s.Mkdir(ctx, name, a), s.Mkdir(ctx, name+"/planted/"+ufs.SnapshotRepository, a))
+		})
+
+		r.wantFailure(r.start(name, admin.SnapshotOptions{Repository: place.Join("planted")}), dfs.Conflict, "owner")
+		r.create(name, admin.SnapshotOptions{Copy: true, Repository: place})
+		r.step("check the cache key", func(ctx context.Context) error {
+			s, err := r.client.Stat(ctx, "/data/.snapshot/"+name+"/0000/f000000")
+			if err == nil && s.File().Inode < snapshot.FirstDerivedID {
+				return errors.New("a copy that another user could forge shares the cache with the live file")
+			}
+			return err
+		})
+	}
+}
+
+// TestRestoreWidensNoAccess has the superuser restore a snapshot of a user who may only read.
+func TestRestoreWidensNoAccess(t *testing.T) {
+	for mode, want := range map[uint32]string{
+		0o444: "bob 600, bob 664, root 755, root 644", 0o400: "root 600, root 600, root 700, root 600",
+	} {
+		r := newSnapshotRig(t, 1, false, 1, 1)
+		c := r.client.As(dfs.Identity{User: "root"})
+		r.putObjects(1, "data/private", "data/shared")
+		r.step("mkdir", func(ctx context.Context) error { return c.Mkdir(ctx, "/tmp", client.WithMode(0o777)) })
+		o := admin.SnapshotOptions{Copy: true, Repository: "/tmp", Mode: &mode}
+		r.finish(r.submitJobAs(c.As(dfs.Identity{User: "ann"}), o.Job(job.CreateSnapshot, "/data", "v1")))
+
+		r.step("change", func(ctx context.Context) error {
+			change := func(name string, mode uint32) error {
+				return errors.Join(c.WriteFile(ctx, name, data(2), client.WithOverwrite()),
+					c.SetAttr(ctx, name, client.Attributes{Owner: new("bob"), Mode: &mode}))
+			}
+			return errors.Join(change("/data/private", 0o600), change("/data/shared", 0o664),
+				c.Remove(ctx, "/data/0000", client.RemoveOptions{Recursive: true}))
+		})
+
+		r.finish(r.submitJobAs(c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data/.snapshot/v1"}, Target: "/data"}))
+		r.wantObjects(1, "data/private", "data/shared")
+
+		var got []string
+		for _, name := range []string{"private", "shared", "0000", "0000/f000000"} {
+			r.step("stat", func(ctx context.Context) error {
+				s, err := c.Stat(ctx, "/data/"+name)
+				if err == nil {
+					got = append(got, fmt.Sprintf("%s %o", s.Owner, s.Mode))
+				}
+				return err
+			})
+		}
+
+		if strings.Join(got, ", ") != want {
+			t.Errorf("with mode %o, the entries have %q, want %s", mode, got, want)
+		}
+	}
+}
+
+// TestMoveNamesRepository checks that a move does not ask for a retry that cannot succeed.
+func TestMoveNamesRepository(t *testing.T) {
+	r := newSnapshotRig(t, 1, false, 1, 1)
+	r.putObjects(1, "data/0000/"+ufs.SnapshotRepository+"/x", "moved/f")
+	j := r.waitForJob(r.submitJob(&proto.JobSpec{Kind: job.Move, Paths: []string{"/data"}, Target: "/moved"}))
+	if len(j.Problems) != 1 || !strings.Contains(j.Problems[0], ufs.SnapshotRepository) {
+		t.Errorf("job = %v, want it to name the repository", j)
+	}
 }

@@ -30,7 +30,8 @@ type tree struct {
 	version uint64 // counter for fingerprints; never repeats
 	bucket  bool   // see Store.MakeBucket
 	// noncurrent has the earlier versions of each path, oldest first. It is nil without versioning.
-	noncurrent map[string][]*node
+	noncurrent  map[string][]*node
+	unversioned string // see Store.HideVersionIDs
 }
 
 // node is a file, a directory, a symbolic link, or a tombstone that marks a dataset's entry as

@@ -25,6 +25,10 @@ func (s *Store) ExpireVersions(path string) {
 	}
 }
 
+// HideVersionIDs makes the object at path list no version ID, as an Azure blob that predates
+// versioning does. It replaces the path of an earlier call.
+func (s *Store) HideVersionIDs(path string) { s.files.unversioned = path }
+
 // retain records the objects at and below path as noncurrent versions, if versioning is enabled.
 func (t *tree) retain(path string) {
 	if t.noncurrent == nil {
@@ -87,7 +91,7 @@ func (t *tree) findVersion(o ufs.ObjectVersion) string {
 	n := t.newestVersion(o.Path, func(n *node) bool {
 		return o.Matches(ufs.ObjectVersion{Fingerprint: n.fingerprint(), Size: n.size, ID: n.versionID()})
 	})
-	if n == nil {
+	if n == nil || o.Path == t.unversioned {
 		return ""
 	}
 	return n.versionID()

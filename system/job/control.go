@@ -60,6 +60,7 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 	e.job.State = state
 	e.job.Reason = truncate(reason)
 	e.job.Finished = now.UnixNano()
+	needsCleanup := leavesUnfinishedSnapshot(e.job)
 	e.job.Held = false
 	dropSnapshotCursor(e.job)
 
@@ -84,7 +85,27 @@ func (s *Scheduler) end(now time.Time, e *entry, state proto.JobState, reason st
 	s.moving.Delete(e.job.Id)
 	s.put(e)
 	s.policyRunEnded(now, e.job)
+	if needsCleanup {
+		s.startCleanup(now, e.job)
+	}
+
 	s.markBoundary()
 	s.ended = append(s.ended, e.job.Id)
 	s.onEnd(e.job)
+}
+
+// leavesUnfinishedSnapshot reports whether j is the creation of a dataset snapshot that has ended
+// without its executor, which otherwise cleans up. A held job may have completed its snapshot in
+// the history that the cluster has lost.
+func leavesUnfinishedSnapshot(j *proto.Job) bool {
+	return j.Spec.GetKind() == CreateSnapshot && j.State != proto.JobState_JOB_DONE && j.ErrorKind == 0 &&
+		j.Started != 0 && !j.Held
+}
+
+// startCleanup starts a CleanUpSnapshot job, which takes the place of j in its owner's share.
+func (s *Scheduler) startCleanup(now time.Time, j *proto.Job) {
+	j = clone(j)
+	j.Spec.Kind = CleanUpSnapshot
+	j.Spec.After = 0
+	s.start(now, j.Spec, j.Roots, j.Owner, 0)
 }

@@ -43,6 +43,8 @@ const (
 	ImportSnapshot = "snapshot-import"
 	RemoveSnapshot = "snapshot-rm"
 	PruneSnapshots = "snapshot-prune"
+	// CleanUpSnapshot follows an interrupted CreateSnapshot, and cannot be submitted.
+	CleanUpSnapshot = "snapshot-cleanup"
 )
 
 // Kinds lists all kinds of job.
@@ -63,6 +65,7 @@ var Kinds = []Kind{
 	{Name: ImportSnapshot, Short: "import a dataset snapshot from a repository", Snapshot: true},
 	{Name: RemoveSnapshot, Short: "remove a dataset snapshot", Snapshot: true},
 	{Name: PruneSnapshots, Short: "remove what no dataset snapshot uses from a repository", Snapshot: true},
+	{Name: CleanUpSnapshot, Short: "remove what an unfinished dataset snapshot has written", Snapshot: true},
 	{Name: Repair, Short: "re-replicate files that have lost replicas", System: true},
 	{Name: Evacuate, Short: "copy unpersisted blocks off decommissioning workers", System: true},
 	{Name: Enforce, Short: "enforce the policies", System: true},

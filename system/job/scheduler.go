@@ -160,7 +160,13 @@ func (s *Scheduler) Submit(
 	if err := s.checkOverlap(spec); err != nil {
 		return nil, err
 	}
+	return s.start(now, spec, roots, owner, nonce).view(), nil
+}
 
+// start is Submit without its checks.
+func (s *Scheduler) start(
+	now time.Time, spec *proto.JobSpec, roots []*proto.JobRoot, owner *proto.Identity, nonce uint64,
+) *entry {
 	s.last++
 	e := s.add(&proto.Job{
 		Id: s.last, Spec: spec, Roots: roots, Owner: owner, Created: now.UnixNano(), Counts: &proto.JobCounts{},
@@ -169,7 +175,7 @@ func (s *Scheduler) Submit(
 	s.putCounter()
 	s.put(e)
 	s.offer(e)
-	return e.view(), nil
+	return e
 }
 
 // StartSystemJob creates a job that consists of the given tasks and does not scan for files. It

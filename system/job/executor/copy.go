@@ -102,6 +102,10 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	}
 
 	dir, err := t.prepareParent(ctx, name)
+	if err == nil {
+		s, err = t.withAccessOfCopy(ctx, s, have, target)
+	}
+
 	switch {
 	case err != nil:
 		return outcome{}, err

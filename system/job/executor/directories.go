@@ -90,7 +90,8 @@ func (t *attempt) checkInPlace(ctx context.Context, s, made *dfs.FileStatus, dir
 			return err
 		}
 
-		isSource := was == s || was == dir.source
+		// In a dataset snapshot, the ID changes with the permissions.
+		isSource := (was == s || was == dir.source) && was.Snapshot == nil
 		if err != nil || now.ID != was.ID || (isSource && !now.SamePermissions(was)) {
 			return t.errChanged(was.Path)
 		}
@@ -177,7 +178,12 @@ func (t *attempt) copyDirectory(ctx context.Context, dir dfs.Path) (counterpart,
 		if err != nil {
 			return c, err
 		}
-		return c, t.updateCopy(ctx, fillable(c.source), c.target)
+
+		want, err := t.withAccessOfCopy(ctx, c.source, c.target, c.target.Path)
+		if err != nil {
+			return c, err
+		}
+		return c, t.updateCopy(ctx, fillable(want), c.target)
 	})
 }
 

@@ -198,6 +198,8 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 
 	err = t.c.Remove(ctx, string(dir), client.RemoveOptions{DirectoryOnly: true})
 	switch {
+	case dfs.IsKind(err, dfs.NotEmpty) && t.job.Spec.Kind == job.Move && t.looksEmpty(ctx, dir):
+		return err // It names the hidden entry, such as a snapshot repository.
 	case dfs.IsKind(err, dfs.NotEmpty) && t.job.Spec.Kind == job.Remove:
 		return dfs.Errorf(dfs.NotEmpty, "remove", string(dir), "an entry was added after the directory was listed: "+
 			"review it with 'forebay fs ls -R --sync 0s' and try again, or use --force")
@@ -258,4 +260,12 @@ func (t *attempt) moveLimits(ctx context.Context, dir dfs.Path) error {
 			"its files were moved, but the directory has a quota or a share: ask the superuser to run the job again")
 	}
 	return err
+}
+
+// looksEmpty reports whether a fresh listing of dir succeeds, and has no entries.
+func (t *attempt) looksEmpty(ctx context.Context, dir dfs.Path) bool {
+	for range t.c.List(ctx, string(dir), fresh) {
+		return false
+	}
+	return true
 }

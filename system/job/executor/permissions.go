@@ -9,7 +9,6 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/snapshot"
 )
 
 // A copy never gives a user more access than its source does, not even briefly. It starts with the
@@ -28,9 +27,6 @@ type permissions struct {
 const modeSticky = 0o1000
 
 func permissionsOf(s *dfs.FileStatus) permissions {
-	if s.Snapshot != nil {
-		return permissions{mode: snapshot.ModeOfCopy(s), group: s.Group}
-	}
 	return permissions{s.Mode, s.Group, dfs.ACLIn(s.Xattr, dfs.ACLXattr).WithMode(s.Mode)}
 }
 

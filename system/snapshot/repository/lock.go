@@ -103,6 +103,12 @@ func (l *Lock) write(ctx context.Context) error {
 		return err
 	}
 
+	if l.kind == creationLock {
+		if err := r.checkPrivate(ctx, e); err != nil {
+			return err
+		}
+	}
+
 	gap := !state.Renewed.IsZero() && (!bytes.Equal(state.Token, token) || e.ModTime.Sub(state.Stored) > lockTrust)
 	*state = LockState{Token: token, Stored: e.ModTime, Renewed: began, Lost: state.Lost || gap}
 	return nil

@@ -89,7 +89,7 @@ func (s *sweeper) run(ctx context.Context) error {
 		return err
 	} else if contended {
 		return dfs.Errorf(dfs.Conflict, opSweep, s.Dir,
-			"a dataset snapshot is being created there, or was canceled less than %v ago: try again later",
+			"a dataset snapshot is being created there, or was interrupted less than %v ago: try again later",
 			LockLifetime)
 	}
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/snapshot/manifest"
@@ -106,15 +107,35 @@ func (v *verification) add(e *manifest.Entry) {
 		ufs.ObjectVersion{Path: f.UfsPath, Fingerprint: f.Fingerprint, Size: f.Length, ID: e.ObjectVersion})
 }
 
+// checkVersions accepts the current object in place of a missing version, as reads do. A copy of a
+// bucket has the same content under other version IDs.
 func (v *verification) checkVersions(ctx context.Context, store ufs.Store) error {
 	ids, err := ufs.FindVersions(ctx, store, v.versions.objects)
+	if dfs.IsKind(err, dfs.UnsupportedFeature) {
+		ids = make([]string, len(v.versions.objects))
+	} else if err != nil {
+		return err
+	}
+
+	var missing fileSet
 	for i, id := range ids {
 		if id == "" {
-			v.report(proto.SnapshotDamage_GONE, v.versions.paths[i],
-				"the store no longer has object version "+v.versions.objects[i].ID)
+			missing.paths = append(missing.paths, v.versions.paths[i])
+			missing.objects = append(missing.objects, v.versions.objects[i])
 		}
 	}
-	return err
+
+	current, err := v.Current(ctx, store, missing.objects)
+	if err != nil {
+		return err
+	}
+
+	for i, o := range missing.objects {
+		if !current[i].Matches(o) {
+			v.report(proto.SnapshotDamage_GONE, missing.paths[i], "the store no longer has object version "+o.ID)
+		}
+	}
+	return nil
 }
 
 func (v *verification) checkCurrent(ctx context.Context, store ufs.Store, set fileSet, what string) error {

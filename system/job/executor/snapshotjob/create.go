@@ -36,7 +36,11 @@ func (s *Step) create(ctx context.Context) error {
 	c := &creation{Step: s, source: source, repo: repo, lock: repo.CreationLock(source.Id, &s.Lock)}
 	c.copying = host.NewSemaphore(s.Host, copyingBytes)
 	err = c.runPhase(ctx)
-	if err != nil && ctx.Err() == nil && !s.Retries(err) && !s.Lock.Renewed.IsZero() {
+	switch {
+	case err == nil || ctx.Err() != nil || s.Retries(err):
+	case s.Lock.Renewed.IsZero(): // Only the lock may have been written.
+		c.lock.Release(ctx)
+	default:
 		c.abandon(ctx)
 	}
 	return err
@@ -259,10 +263,7 @@ func (c *creation) abandon(ctx context.Context) {
 	ctx, cancel := c.Host.WithTimeout(ctx, cleanupTimeout)
 	defer cancel()
 
-	published, err := admin.For(c.Superuser).Snapshot(ctx, c.dir(), c.Record.Name)
-	if repository.IsMissing(err) || (err == nil && published.Source.GetId() != c.source.Id) {
-		err = c.repo.RemoveDescriptor(ctx, c.Record)
-	}
+	err := c.removeUnpublished(ctx, c.repo)
 	if err == nil {
 		err = c.sweep(ctx, c.source)
 	}

@@ -159,6 +159,10 @@ func (r *recorder) record(it *item) error {
 		r.Totals.CopiedBytes += s.Length
 	}
 
+	if r.Record.Protection == proto.SnapshotProtection_SNAPSHOT_PROTECTION_VERSIONS && it.lacksVersion() {
+		r.note(&r.Totals.Unversioned, it, "has no object version, so only --copy-to can protect it")
+	}
+
 	archived := s.StorageClass == "GLACIER" || s.StorageClass == "DEEP_ARCHIVE"
 	if archived && !r.Spec.Snapshot.Copy {
 		r.note(&r.Totals.Archived, it, "is archived in "+s.StorageClass+", and can be read only while it is restored")
@@ -216,6 +220,9 @@ func (r *recorder) finish(complete bool) (err error) {
 		r.Phase = describing
 		r.checkpoint = nil
 		r.Record.Source.Root, err = r.builder.Finish()
+	}
+	if complete && r.Totals.Unversioned > 0 {
+		r.Record.Protection = proto.SnapshotProtection_SNAPSHOT_PROTECTION_NONE
 	}
 
 	err = cmp.Or(err, r.writes.Wait(r.ctx))

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/snapshot/repository"
@@ -17,6 +18,8 @@ import (
 const (
 	// cleanupTimeout bounds work in a store that must not keep a job from ending.
 	cleanupTimeout = 20 * time.Second
+	// maxCleanupSteps lets a cleanup wait about a day for the other creations in its repository.
+	maxCleanupSteps = int(24 * time.Hour / job.LeaseTime)
 	// leaseMargin allows for clocks that run at different rates.
 	leaseMargin = 500 * time.Millisecond
 )
@@ -82,6 +85,45 @@ func (s *Step) removeDescriptor(ctx context.Context) error {
 func (s *Step) warnUnswept(err error) {
 	s.Warn(fmt.Sprintf("unused chunks and copies may remain: run 'forebay snapshot prune %s' later (%v)",
 		s.Record.Repository, err))
+}
+
+// cleanUp removes what an interrupted creation has written.
+func (s *Step) cleanUp(ctx context.Context) error {
+	// The creation's executor stops within this time. It is also the pause between tries.
+	if err := s.Host.Sleep(ctx, job.LeaseTime); err != nil {
+		return err
+	}
+
+	source := s.Spec.Snapshot.Source
+	if s.Phase == starting {
+		repo, err := s.openRepository(ctx, source)
+		if err != nil {
+			return err
+		}
+		if err := s.removeUnpublished(ctx, repo); err != nil {
+			return err
+		}
+		repo.CreationLock(source.Id, &s.Lock).Release(ctx)
+	}
+
+	err := s.sweep(ctx, source)
+	if dfs.IsKind(err, dfs.Conflict) && s.Steps < maxCleanupSteps {
+		s.Phase = sweeping
+		return nil
+	}
+
+	s.Phase = finished
+	return err
+}
+
+// removeUnpublished removes the descriptor of the job's snapshot, unless that has a record.
+func (s *Step) removeUnpublished(ctx context.Context, repo *repository.Repository) error {
+	own := s.newRecord()
+	published, err := admin.For(s.Superuser).Snapshot(ctx, s.dir(), own.Name)
+	if repository.IsMissing(err) || (err == nil && published.Source.GetId() != own.Source.Id) {
+		return repo.RemoveDescriptor(ctx, own)
+	}
+	return err
 }
 
 // prune removes the stored snapshot that the job names, if any, and then sweeps the repository.

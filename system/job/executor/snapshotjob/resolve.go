@@ -233,23 +233,52 @@ func (c *creation) protect(ctx context.Context, files []*item, earlier []*proto.
 	return filter(files, func(it *item) bool { return it.entry.Fingerprint == "" }), nil
 }
 
+// findVersions implements protect with object versions. An object that is unchanged but has no
+// version ID, like an Azure blob that predates versioning, stays unprotected.
 func (c *creation) findVersions(ctx context.Context, files []*item) (stale []*item, _ error) {
 	store, err := c.store(ctx, c.source.DataMount)
 	if err != nil {
 		return nil, err
 	}
-	if err := c.Pace(ctx, 0, int64(len(files)/listPageKeys+1)); err != nil {
+	if err := c.setVersions(ctx, store, files); err != nil {
 		return nil, err
 	}
 
+	files = filter(files, (*item).lacksVersion)
+	current, err := c.repo.Current(ctx, store, objectsOf(files))
+	if err != nil {
+		return nil, err
+	}
+
+	var unchanged []*item
+	for i, it := range files {
+		if it.entry.Fingerprint != "" && it.object().Matches(current[i]) {
+			unchanged = append(unchanged, it)
+		} else {
+			stale = append(stale, it)
+		}
+	}
+	return stale, c.setVersions(ctx, store, unchanged) // They may have been written again meanwhile.
+}
+
+func (it *item) lacksVersion() bool { return it.hasContent() && it.entry.ObjectVersion == "" }
+
+func (c *creation) setVersions(ctx context.Context, store ufs.Store, files []*item) error {
+	if err := c.Pace(ctx, 0, int64((len(files)+listPageKeys-1)/listPageKeys)); err != nil {
+		return err
+	}
+
+	ids, err := ufs.FindVersions(ctx, store, objectsOf(files))
+	for i, id := range ids {
+		files[i].entry.ObjectVersion = id
+	}
+	return err
+}
+
+func objectsOf(files []*item) []ufs.ObjectVersion {
 	objects := make([]ufs.ObjectVersion, len(files))
 	for i, it := range files {
 		objects[i] = it.object()
 	}
-
-	ids, err := ufs.FindVersions(ctx, store, objects)
-	for i, id := range ids {
-		files[i].entry.ObjectVersion = id
-	}
-	return filter(files, func(it *item) bool { return it.entry.ObjectVersion == "" }), err
+	return objects
 }

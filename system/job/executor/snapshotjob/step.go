@@ -80,7 +80,10 @@ type cursor struct {
 	checkpoint []byte // of the manifest.Builder
 }
 
-type totals struct{ ManifestBytes, NewManifestBytes, CopiedBytes, Skipped, Archived, LeavingLinks int64 }
+type totals struct {
+	ManifestBytes, NewManifestBytes, CopiedBytes int64
+	Skipped, Archived, LeavingLinks, Unversioned int64
+}
 
 // Run runs the step that follows a cursor, which is empty at first. It returns the next cursor, or
 // nil and any result after the last step.
@@ -122,6 +125,8 @@ func (s *Step) advance(ctx context.Context) error {
 		return s.remove(ctx)
 	case job.PruneSnapshots:
 		return s.prune(ctx)
+	case job.CleanUpSnapshot:
+		return s.cleanUp(ctx)
 	}
 	return s.errorf(dfs.UnsupportedFeature, s.dir(), "this worker does not support such jobs: upgrade it")
 }

@@ -57,6 +57,8 @@ func checkSnapshotOptions(spec *proto.JobSpec, who dfs.Identity) error {
 	named := op != job.PruneSnapshots || s.Name != ""
 	usesStored := op == job.ImportSnapshot || (op == job.PruneSnapshots && named)
 	switch {
+	case op == job.CleanUpSnapshot:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "only the cluster starts it: use 'forebay snapshot prune'")
 	case named && (ufs.WhyUnmappable(s.Name) != "" || strings.EqualFold(s.Name, ufs.SnapshotRepository)):
 		return dfs.Errorf(dfs.InvalidArgument, op, "",
 			"%.300q cannot name a snapshot: want a file name such as v1", s.Name)
@@ -237,8 +239,8 @@ const (
 	snapshotCheckTimeout = 5 * time.Second
 )
 
-// SnapshotProblems describes the dataset snapshots whose removal has stopped, and those that a
-// healthy store has lost. If there are many, it looks for a random sample of them.
+// SnapshotProblems describes the dataset snapshots whose removal or cleanup has stopped, and those
+// that a healthy store has lost. If there are many, it looks for a random sample of them.
 func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthyMounts []uint64) []string {
 	ctx, cancel := v.Host.WithTimeout(ctx, snapshotCheckTimeout)
 	defer cancel()
@@ -255,6 +257,7 @@ func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthy
 	v.Host.Rand().Shuffle(len(sample), func(i, j int) { sample[i], sample[j] = sample[j], sample[i] })
 	problems := make([]string, min(len(sample), checkedSnapshots))
 	stopped := jobs.stoppedRemovals(ctx, removing[:min(len(removing), checkedSnapshots)])
+	stopped = append(stopped, jobs.failedCleanups(ctx)...)
 
 	_ = repository.ForEach(ctx, v.Host, len(problems), func(i int) error { // A timeout only shrinks the sample.
 		err := v.checkStored(ctx, sample[i])
@@ -301,5 +304,30 @@ func (j *Service) stoppedRemovals(ctx context.Context, removing []*proto.Dataset
 			return nil
 		})
 	}
+	return problems
+}
+
+// failedCleanups describes the repositories that have not been pruned since a cleanup failed.
+func (j *Service) failedCleanups(ctx context.Context) (problems []string) {
+	_ = j.With(ctx, func(_ time.Time, all *job.Scheduler) error { // Other checks report a failing leader.
+		seen := map[string]bool{}
+		failed, _ := all.List(true, 0, checkedSnapshots, func(one *proto.Job) bool {
+			place := one.Spec.GetSnapshot().GetRepository()
+			done := one.State == proto.JobState_JOB_DONE
+			decides := one.Spec.Kind == job.CleanUpSnapshot || (one.Spec.Kind == job.PruneSnapshots && done)
+			if !decides || seen[place] {
+				return false
+			}
+
+			seen[place] = true
+			return !done
+		})
+
+		for _, one := range failed {
+			problems = append(problems, fmt.Sprintf("job %d has not removed an unfinished dataset snapshot: "+
+				"run 'forebay snapshot prune %s'", one.Id, one.Spec.Snapshot.Repository))
+		}
+		return nil
+	})
 	return problems
 }
