@@ -63,6 +63,12 @@ type Record struct {
 	Persisted bool `json:"persisted"`
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
 	Stuck string `json:"stuck,omitempty"`
+
+	// Snapshot and Digest describe the dataset snapshot that is mounted, if any.
+	Snapshot dfs.Path `json:"snapshot,omitempty"`
+	Digest   string   `json:"digest,omitempty"`
+	// PublicRepository is like Public, for another store that has the snapshot's manifest.
+	PublicRepository bool `json:"publicRepository,omitempty"`
 }
 
 // Dir is the directory of one cache. It is not safe for concurrent use.

@@ -68,6 +68,7 @@ masters return or the application is terminated. With --soft, they time out inst
 const fuseMountExample = `  forebay mount s3://bucket/prefix ~/data
   forebay mount s3://bucket ~/data --background --read-only --sync never -O profile=research
   forebay mount /nfs/datasets ~/data --cache-dir /ssd/cache --cache-size 500GiB
+  forebay mount s3://bucket/imagenet ~/data --snapshot v1
 
   # The namespace of a cluster
   forebay mount /mnt/forebay

@@ -34,6 +34,8 @@ type storeFlags struct {
 	cacheSize    string
 	cacheDir     string
 	syncInterval time.Duration
+	snapshot     string
+	manifestFrom string
 
 	// These fields are set by parse.
 	uri        string // "" for a FUSE mount of a cluster
@@ -50,6 +52,9 @@ func (s *storeFlags) register(cmd *cobra.Command) {
 	f.StringVar(&s.cacheDir, "cache-dir", "",
 		"`directory` for the caches of stores (default forebay in $XDG_CACHE_HOME or ~/.cache)")
 	f.StringVar(&s.cacheSize, "cache-size", "", "`size` of the cache of STORE (default half of the free disk space)")
+	f.StringVar(&s.snapshot, "snapshot", "", "mount the dataset snapshot of STORE with this `name` or sha256: digest")
+	f.StringVar(&s.manifestFrom, "manifest-from", "",
+		"with --snapshot, the `URI` of the directory that --manifest-to or --copy-to has named")
 }
 
 // parse checks that the flags suit the operands, and completes s.
@@ -66,6 +71,10 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	if err := cmdline.CheckStoreURI(args[0]); err != nil {
 		return err
 	}
+	if err := s.checkSnapshot(cmd, len(args) > 1); err != nil {
+		return err
+	}
+
 	if len(args) == 1 && strings.Contains(args[0], "://") {
 		return dfs.Errorf(dfs.InvalidArgument, "mount", args[0], "add the directory at which to mount it")
 	} else if len(args) == 1 {
@@ -97,6 +106,21 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 			config.Size(cachedir.MinCapacityBytes))
 	}
 	return refuse("it applies only to a cluster, so remove either it or STORE", "root", "master", "certs", "user")
+}
+
+// checkSnapshot checks the flags for a dataset snapshot. An empty name, as from an unset variable,
+// must not select the live files.
+func (s *storeFlags) checkSnapshot(cmd *cobra.Command, hasStore bool) error {
+	const op, flag = "parse flags", "--snapshot"
+	switch {
+	case !cmd.Flags().Changed("snapshot") && s.manifestFrom == "":
+		return nil
+	case !hasStore:
+		return dfs.Errorf(dfs.InvalidArgument, op, flag, "it needs a STORE: in a cluster, use --root DIR/.snapshot/NAME")
+	case s.snapshot == "":
+		return dfs.Errorf(dfs.InvalidArgument, op, flag, "want the name or the digest of a dataset snapshot")
+	}
+	return cmdline.CheckStoreURI(s.manifestFrom)
 }
 
 // cacheRoot returns the absolute path of the directory that holds all caches.
@@ -167,6 +191,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	loaded.Config.Client.Replication.Durable = 1
 
 	o := &d.options
+	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
 	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
@@ -204,6 +229,7 @@ func (d *daemon) standaloneConfig(loaded *config.Config, s storeFlags) (cfg stan
 		URI: s.uri, Options: s.options, SyncInterval: s.syncInterval, CapacityBytes: s.cacheBytes,
 		MountPoint: realPath(d.point), Resuming: d.options.Supervisor.Resuming(), AllowOther: d.options.AllowOther,
 		ReadOnly: d.options.ReadOnly || d.options.Profile == fuse.Dataset,
+		Snapshot: s.snapshot, RepositoryURI: s.manifestFrom,
 	}
 
 	if writeType, _ := dfs.ParseWriteType(loaded.Client.WriteType); writeType == dfs.WriteMustCache {
@@ -236,6 +262,10 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if r.Public {
 		con.Printf("No credentials were found, so the mount is read-only and its requests are unsigned.\n")
 	}
+	if r.Snapshot != "" {
+		con.Printf("Dataset snapshot: %q, %s\n", r.Snapshot.Name(), r.Digest)
+	}
+
 	con.Printf("Cache: %s of %s used, in %s\n",
 		console.BytesText(r.UsedBytes, true), console.BytesText(r.CapacityBytes, true), dir.Path)
 	_ = con.Buffered.Flush() // The next flush reports the error.

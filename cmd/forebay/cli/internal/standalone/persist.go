@@ -23,7 +23,7 @@ const (
 // keep failing.
 func (s *Store) Persist(ctx context.Context, report func(files int)) error {
 	// Another client, such as `forebay fs`, may have written files that are not queued.
-	if s.cluster.UnevictableBytes() > 0 {
+	if s.snapshot == nil && s.cluster.UnevictableBytes() > 0 {
 		if _, err := s.client.Persist(ctx, string(dfs.Root), true); err != nil && !dfs.IsKind(err, dfs.ReadOnly) {
 			return err
 		}

@@ -52,6 +52,10 @@ type Config struct {
 	AllowOther   bool // other users may access the FUSE mount
 	SyncInterval time.Duration
 
+	// Snapshot, if set, is the name or digest of the dataset snapshot to serve. RepositoryURI is
+	// the directory that has its repository, if not URI.
+	Snapshot, RepositoryURI string
+
 	MountPoint    string // absolute, without symbolic links
 	CacheRoot     string // the absolute path of the directory that holds all caches
 	CapacityBytes int64  // 0 chooses it from the free disk space
@@ -65,11 +69,12 @@ type Config struct {
 type Store struct {
 	Dir *cachedir.Dir // the cache directory, which the caller must not change
 
-	h       host.Host
-	cfg     Config
-	store   *drivers.UserStore
-	cluster *node.Cluster
-	client  *client.Client
+	h        host.Host
+	cfg      Config
+	store    *drivers.UserStore
+	snapshot *storedSnapshot // nil for the live files
+	cluster  *node.Cluster
+	client   *client.Client
 	// stopRecording stops the task that startRecordingUsage has started, and waits for it. It is
 	// nil until then.
 	stopRecording func()
@@ -92,15 +97,25 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 		}
 	}
 
+	var stored *storedSnapshot
+	location := found.Location
+	if cfg.Snapshot != "" {
+		stored, err = findSnapshot(ctx, h, cfg, found)
+		if err != nil {
+			return nil, err
+		}
+		location += "\n" + stored.repository.URI + "\n" + stored.repository.Location
+	}
+
 	dir, err := cachedir.Claim(ctx, h, cachedir.Request{
-		Root: cfg.CacheRoot, Store: found.URI, Location: found.Location, MountPoint: cfg.MountPoint,
+		Root: cfg.CacheRoot, Store: found.URI, Location: location, MountPoint: cfg.MountPoint,
 		Resuming: cfg.Resuming,
 	})
 	if err != nil {
 		return nil, err
 	}
 
-	s := &Store{Dir: dir, h: h, cfg: cfg, store: found}
+	s := &Store{Dir: dir, h: h, cfg: cfg, store: found, snapshot: stored}
 	if cfg.Resuming {
 		err = s.resume(ctx)
 	} else {
@@ -124,6 +139,9 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 func (s *Store) resume(ctx context.Context) error {
 	if s.Dir.Record.Public {
 		s.store.SetPublic()
+	}
+	if s.Dir.Record.PublicRepository {
+		s.snapshot.repository.SetPublic()
 	}
 	return s.startServers(ctx)
 }
@@ -169,7 +187,13 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 		return err
 	}
 
-	if id := accessID(access, m.Options, s.cfg.AllowOther); id != record.AccessID {
+	id := accessID(access, m.Options, s.cfg.AllowOther)
+	if s.snapshot != nil && s.snapshot.separate {
+		id += "; " + accessID(s.snapshot.access, nil, false)
+		record.PublicRepository = s.snapshot.access.Public
+	}
+
+	if id != record.AccessID {
 		if err := s.discard(ctx); err != nil {
 			return err
 		}
@@ -187,6 +211,9 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 
 	if err := s.startServers(ctx); err != nil {
 		return err
+	}
+	if s.snapshot != nil {
+		return s.attachSnapshot(ctx, m)
 	}
 	return s.attach(ctx, m)
 }
@@ -209,9 +236,14 @@ func (s *Store) discard(ctx context.Context) error {
 }
 
 func (s *Store) startServers(ctx context.Context) (err error) {
+	options := map[string]map[string]string{s.store.URI: s.store.Options}
+	if s.snapshot != nil {
+		options[s.snapshot.repository.URI] = s.snapshot.repository.Options
+	}
+
 	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
 		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
-		Drivers: drivers.Drivers{Options: map[string]map[string]string{s.store.URI: s.store.Options}},
+		Drivers: drivers.Drivers{Options: options},
 	})
 	if err != nil {
 		return err
@@ -255,7 +287,7 @@ func accessID(access drivers.Access, mountOptions map[string]string, allowOther 
 	return id
 }
 
-// attach makes m the under-store mount at the root, or gives its settings to the one that is there.
+// attach adds the under-store mount m, or gives its settings to the one that is there.
 func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 	a := admin.For(s.client)
 	mounts, err := a.Mounts(ctx)
@@ -263,7 +295,7 @@ func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 		return err
 	}
 
-	i := slices.IndexFunc(mounts, func(m admin.Mount) bool { return m.Path == dfs.Root })
+	i := slices.IndexFunc(mounts, func(old admin.Mount) bool { return old.Path == m.Path })
 	if i < 0 {
 		return a.Mount(ctx, m)
 	}
@@ -282,7 +314,7 @@ func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 				stuck.files, s.Dir.Path, stuck.example.Path, stuck.example.Reason, s.cluster.Masters()[0])
 		}
 	}
-	return a.UpdateMount(ctx, dfs.Root, updateTo(m, mounts[i]))
+	return a.UpdateMount(ctx, m.Path, updateTo(m, mounts[i]))
 }
 
 // updateTo returns the update that gives the under-store mount old the settings of m.
