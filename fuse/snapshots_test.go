@@ -22,7 +22,7 @@ import (
 
 const snapshotV1 = "/set/.snapshot/v1"
 
-// snapshotCluster returns a cluster with the dataset snapshot snapshotV1, and its store's directory.
+// snapshotCluster returns a cluster that has snapshotV1, and its store's directory.
 func snapshotCluster(t *testing.T) (c *client.Client, under string) {
 	c, under = nodetest.Embedded(t)
 	ok(t, os.MkdirAll(under+"/set/dir", 0o755), os.Symlink("dir/a", under+"/set/link"))

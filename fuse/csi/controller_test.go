@@ -252,3 +252,26 @@ func TestVolumeOf(t *testing.T) {
 		}
 	}
 }
+
+// TestDeleteVolumeKeepsSnapshots deletes volumes that are in a dataset snapshot, or have one.
+func TestDeleteVolumeKeepsSnapshots(t *testing.T) {
+	c, _ := nodetest.Embedded(t)
+	ctx := t.Context()
+	controller := NewController(c)
+	created, err := controller.CreateVolume(ctx, createRequest("set", 1<<20, nil))
+	must(t, err)
+
+	dir := created.Volume.VolumeId
+	must(t, c.WriteFile(ctx, dir+"/train/a", []byte("a"), client.WithParents()))
+	_, err = admin.For(c).CreateSnapshot(ctx, dfs.Path(dir), "v1", admin.SnapshotOptions{})
+	must(t, err)
+
+	for _, id := range []string{dir + "/.snapshot/v1/train", dir + "/.snapshot/v1", dir + "/.snapshot", dir} {
+		if _, err := controller.DeleteVolume(ctx, &spec.DeleteVolumeRequest{VolumeId: id}); err == nil {
+			t.Errorf("deleting %s succeeded", id)
+		}
+	}
+
+	_, err = c.Stat(ctx, dir+"/train/a", client.WithSyncInterval(0))
+	must(t, err)
+}

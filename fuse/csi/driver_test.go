@@ -28,6 +28,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/csi/mounter"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -441,6 +442,17 @@ func (d *driver) testStatic(t *testing.T) {
 	reader = v.publish(false)
 	if err := os.Remove(reader + "/new"); !errors.Is(err, syscall.EROFS) {
 		t.Errorf("removing a file with the dataset profile gave %v", err)
+	}
+	v.remove(reader)
+
+	_, err := admin.For(d.client).CreateSnapshot(t.Context(), "/data", "v1", admin.SnapshotOptions{})
+	must(t, err)
+
+	v = d.static(t, "snapshot", "/data/.snapshot/v1/set")
+	reader = v.publish(false)
+	const writable = 2 // W_OK
+	if got, err := os.ReadFile(reader + "/new"); string(got) != "new" || syscall.Access(reader, writable) == nil {
+		t.Errorf("a volume in a dataset snapshot is writable, or has %q, %v", got, err)
 	}
 	v.remove(reader)
 

@@ -55,8 +55,8 @@ type Node struct {
 	Permissions atomic.Uint64
 	// Directory is the last status of a directory, for use while the masters are down.
 	Directory atomic.Pointer[dfs.FileStatus]
-	// Revalidated is when a master was last asked about DIR/.snapshot. ContentLost is when a read in
-	// a dataset snapshot last found the file's object gone. Both are in Unix nanoseconds.
+	// Revalidated is when a master was last asked about DIR/.snapshot. ContentLost is when a read
+	// in a dataset snapshot last found the file's object gone. Both are in Unix nanoseconds.
 	Revalidated, ContentLost atomic.Int64
 
 	dir             atomic.Bool
