@@ -19,7 +19,7 @@ import (
 // nothing to the namespace. Use that for the source of a copy. Other intervals have no effect.
 func (c *Client) Properties(ctx context.Context, s *dfs.FileStatus, opts ...SyncOption) (dfs.Properties, error) {
 	interval := option.Apply(options{}, opts).SyncInterval
-	current := interval != nil && *interval == 0 && s.ObjectStore != "" && s.Type == dfs.TypeFile
+	current := interval != nil && *interval == 0 && s.HasStoredProperties()
 	if known := s.KnownProperties(); !current && !known.InStore && !s.Unreadable {
 		return known, nil
 	}

@@ -121,9 +121,15 @@ func PropertiesIn(xattrs map[string][]byte) (Properties, bool) {
 // if the under store must be asked for the true ones.
 func (s *FileStatus) KnownProperties() Properties {
 	p, found := PropertiesIn(s.Xattr)
-	inObjectStore := s.ObjectStore != "" && s.Type == TypeFile
+	inObjectStore := s.HasStoredProperties()
 	p.InStore = inObjectStore && (p.InStore || (!found && s.Persist == Persisted))
 	return p
+}
+
+// HasStoredProperties reports whether an under store can be asked for the properties of s. A file
+// of a dataset snapshot has only those in its manifest.
+func (s *FileStatus) HasStoredProperties() bool {
+	return s.ObjectStore != "" && s.Type == TypeFile && s.Snapshot == nil
 }
 
 // contentMetadata names the user metadata in which rclone and s3cmd keep the checksum and the

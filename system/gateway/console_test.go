@@ -137,6 +137,10 @@ func (f *fixture) populate() {
 	f.ok(f.root.WriteFile(f.ctx, "/data/public/script.js", []byte("window.ran = true")))
 	f.ok(f.store.AddPublic(f.ctx, "/data/public"))
 
+	f.ok(f.root.WriteFile(f.ctx, "/data/set/train/removed.bin", random(3, 5000), client.WithParents()))
+	f.ok(errorOf(operator.CreateSnapshot(f.ctx, "/data/set", "v1", admin.SnapshotOptions{Copy: true})))
+	f.ok(f.root.Remove(f.ctx, "/data/set/train/removed.bin", client.RemoveOptions{}))
+
 	for _, p := range []*proto.Policy{
 		{Name: "models", Pattern: "/models", Pin: new(true), Replicas: new(int32(2))},
 		{Name: "logs", Pattern: "/logs/*/<b>.gz", LargerBytes: 1 << 30, Free: new(true)},

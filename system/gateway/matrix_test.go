@@ -22,7 +22,7 @@ var restAccess = map[string][]string{
 	"users": {
 		"control-job", "get-blocks", "get-job", "get-summary", "list-jobs", "list-mounts", "list-policies", "mkdir",
 		"notify", "remove", "remove-xattr", "rename", "set-attributes", "set-xattr", "submit-job", "whoami",
-		"write-file", "list-shares",
+		"write-file", "list-shares", "list-snapshots", "create-snapshot", "remove-snapshot",
 	},
 	"superuser": {
 		"doctor", "get-activity", "get-cache-advice", "get-master-statuses", "get-masters", "get-report",

@@ -590,7 +590,8 @@ type SnapshotGrant struct {
 	Token []byte `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
 	// The client must ask again after this time, measured from its request. If no master answers, it
 	// may go on until the token expires.
-	LeaseNs       int64 `protobuf:"varint,3,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	LeaseNs       int64  `protobuf:"varint,3,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
+	ObjectStore   string `protobuf:"bytes,4,opt,name=object_store,json=objectStore,proto3" json:"object_store,omitempty"` // as in the FileStatus of the snapshot's directory
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -644,6 +645,13 @@ func (x *SnapshotGrant) GetLeaseNs() int64 {
 		return x.LeaseNs
 	}
 	return 0
+}
+
+func (x *SnapshotGrant) GetObjectStore() string {
+	if x != nil {
+		return x.ObjectStore
+	}
+	return ""
 }
 
 var File_manifest_proto protoreflect.FileDescriptor
@@ -704,11 +712,12 @@ const file_manifest_proto_rawDesc = "" +
 	"repository\x12\x1a\n" +
 	"\bremoving\x18\n" +
 	" \x01(\bR\bremoving\x12\x16\n" +
-	"\x06pinned\x18\v \x03(\tR\x06pinned\"y\n" +
+	"\x06pinned\x18\v \x03(\tR\x06pinned\"\x9c\x01\n" +
 	"\rSnapshotGrant\x127\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x1b.forebay.v1.DatasetSnapshotR\bsnapshot\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\fR\x05token\x12\x19\n" +
-	"\blease_ns\x18\x03 \x01(\x03R\aleaseNs*t\n" +
+	"\blease_ns\x18\x03 \x01(\x03R\aleaseNs\x12!\n" +
+	"\fobject_store\x18\x04 \x01(\tR\vobjectStore*t\n" +
 	"\x12SnapshotProtection\x12\x1c\n" +
 	"\x18SNAPSHOT_PROTECTION_NONE\x10\x00\x12 \n" +
 	"\x1cSNAPSHOT_PROTECTION_VERSIONS\x10\x01\x12\x1e\n" +

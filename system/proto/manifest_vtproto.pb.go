@@ -480,6 +480,13 @@ func (m *SnapshotGrant) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if len(m.ObjectStore) > 0 {
+		i -= len(m.ObjectStore)
+		copy(dAtA[i:], m.ObjectStore)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.ObjectStore)))
+		i--
+		dAtA[i] = 0x22
+	}
 	if m.LeaseNs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LeaseNs))
 		i--
@@ -715,6 +722,10 @@ func (m *SnapshotGrant) SizeVT() (n int) {
 	}
 	if m.LeaseNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.LeaseNs))
+	}
+	l = len(m.ObjectStore)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -2163,6 +2174,41 @@ func (m *SnapshotGrant) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 4:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ObjectStore", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.ObjectStore = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -168,6 +168,7 @@ func (r *Reader) Status(e *manifest.Entry) *proto.FileStatus {
 
 	f := FileRef(r.Grant.Snapshot.Source, e)
 	s.BlockSize = f.BlockSize
+	s.ObjectStore = r.Grant.ObjectStore
 	s.MountId, s.UfsPath = f.MountId, f.UfsPath
 	s.Snapshot.Inode, s.Snapshot.Version = f.Inode, f.Version
 	s.Snapshot.Fingerprint = f.Fingerprint

@@ -46,6 +46,7 @@ type FileInfo struct {
 	Target      string     `json:"target,omitempty"`     // the path that a symbolic link points to
 	AccessTime  *time.Time `json:"accessTime,omitempty"` // accurate to a day; set only on request
 	Links       int        `json:"links"`                // number of hard links
+	InSnapshot  bool       `json:"inSnapshot,omitempty"` // it belongs to a dataset snapshot
 }
 
 // JobInfo is the JSON form of a job. Started and Finished are null until the job starts or
@@ -177,7 +178,8 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 		Completed: s.Completed, BlockSize: s.BlockSize, Mode: fmt.Sprintf("%04o", s.Mode),
 		Owner: s.Owner, Group: s.Group,
 		ModTime: s.ModTime, Persist: s.Persist.String(), MountID: uint64(s.MountID), MountPoint: s.MountPoint,
-		UfsPath: s.UfsPath, Pinned: s.Pinned,
+		InSnapshot: s.Snapshot != nil,
+		UfsPath:    s.UfsPath, Pinned: s.Pinned,
 		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
 		TTL:       s.TTL.String(),
 		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,

@@ -238,6 +238,23 @@ scenario("jobs", cluster.root, {}, async (tab, page) => {
   assert.equal((await api(`/jobs/${id}`)).state, "canceled");
 });
 
+scenario("dataset snapshots", cluster.root, {}, async (tab, page) => {
+  await tab.browse("/data/set");
+  await tab.shows(tab.row("v1"), /sha256:[0-9a-f]{12}.*Copies/);
+  await tab.inspect("snapshots");
+  await tab.link("v1").click();
+  await tab.says(/Read-only snapshot/);
+  await tab.button("Pin train").click();
+  await page.getByRole("dialog").getByRole("button", { name: "Pin" }).click();
+  await tab.says(/is done/);
+  await tab.link("train").click();
+  await tab.link("removed.bin").click();
+  await tab.says(/Block locations/);
+  await tab.inspect("file in a snapshot");
+  await tab.link(".snapshot").click();
+  await tab.row("v1").waitFor();
+});
+
 scenario("hostile names", cluster.root, {}, async (tab, page) => {
   await tab.browse("/data/hostile");
   const entries = page.locator(".entry a");

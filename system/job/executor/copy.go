@@ -135,7 +135,7 @@ func (t *attempt) isCopy(
 
 	if !have.Moved() {
 		// An object that was written again with other properties can have the same fingerprint.
-		current := have.CopyOf(s) && (s.ObjectStore == "" || !s.ModTime.After(have.ModTime))
+		current := have.CopyOf(s) && (!s.HasStoredProperties() || !s.ModTime.After(have.ModTime))
 		return (have.ID == s.ID && name != s.Path) ||
 			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || current)), nil
 	}

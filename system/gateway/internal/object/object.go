@@ -43,11 +43,11 @@ func etags(s *dfs.FileStatus) (all []string) {
 	if etag := s.Xattr[ETagXattr]; len(etag) > 0 && len(etag) < 64 && len(bytes.Trim(etag, "0123456789abcdef-")) == 0 {
 		all = append(all, `"`+string(etag)+`"`)
 	}
-	if s.ObjectStore == "s3" && s.Fingerprint != "" {
+	if s.ObjectStore == "s3" && s.Fingerprint != "" && !strings.ContainsAny(s.Fingerprint, "\r\n") {
 		all = append(all, `"`+s.Fingerprint+`"`)
 	}
 
-	sum := sha256.Sum256(fmt.Appendln(nil, uint64(s.ID), s.Version, s.Length))
+	sum := sha256.Sum256(fmt.Appendln(nil, uint64(s.File().Inode), s.File().Version, s.Length))
 	return append(all, fmt.Sprintf(`"%x-1"`, sum[:16]))
 }
 

@@ -2,6 +2,8 @@ package object
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"sync"
@@ -9,6 +11,18 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
+
+// ErrContentLost means that the under store no longer has the bytes of a file in a dataset
+// snapshot. Unlike for a live file, another attempt would not find a newer version.
+var ErrContentLost = errors.New("the file's content is gone")
+
+// ReadError returns the error to report if reading s has failed with err.
+func ReadError(s *dfs.FileStatus, err error) error {
+	if s.Snapshot != nil && dfs.IsKind(err, dfs.Stale) {
+		return fmt.Errorf("%w: %s", ErrContentLost, err.Error()) // The kind would cause retries.
+	}
+	return err
+}
 
 // rangeReader reads a range of a file in large pieces, however small the reads of its caller are.
 type rangeReader struct {
@@ -55,7 +69,7 @@ func (b *rangeReader) fill() error {
 		if err == io.EOF {
 			err = dfs.Errorf(dfs.Stale, "read", string(b.file.Status().Path), "the file has shrunk")
 		}
-		return err
+		return ReadError(b.file.Status(), err)
 	}
 
 	b.unread, b.offset = piece, b.offset+int64(len(piece))

@@ -105,7 +105,7 @@ func readFile(ctx context.Context, c auth.Caller, p dfs.Path, _ readInput) (*hum
 		held, content := &heldResponse{ResponseWriter: w}, &watchedFile{ReadSeeker: f}
 		http.ServeContent(held, r, "", f.Status().ModTime, content)
 		if !held.sent && content.err != nil {
-			Fail(w, content.err)
+			Fail(w, object.ReadError(f.Status(), content.err))
 			return
 		}
 		held.finish("the file does not meet the request's range or conditions")

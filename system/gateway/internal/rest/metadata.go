@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/gateway/internal/object"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -22,6 +23,14 @@ func (s *server) registerMetadata() {
 		onPath(getSummary))
 	register(s, route{"GET", "/blocks", "get-blocks", "Get the workers that cache a file", users, 0, nil},
 		onPath(getBlocks))
+	register(s, route{"GET", "/snapshots", "list-snapshots", "List a directory's dataset snapshots", users, 0, nil},
+		onPath(listSnapshots))
+	register(s, route{
+		"POST", "/snapshots", "create-snapshot", "Start to create a dataset snapshot", users, http.StatusAccepted, nil,
+	}, onPath(createSnapshot))
+	register(s, route{
+		"DELETE", "/snapshots", "remove-snapshot", "Start to remove a dataset snapshot", users, http.StatusAccepted, nil,
+	}, onPath(removeSnapshot))
 	register(s,
 		route{"POST", "/directories", "mkdir", "Create a directory", users, http.StatusCreated, nil}, onPath(mkdir))
 	register(s, route{"POST", "/rename", "rename", "Move a file or directory", users, 0, nil}, onPath(rename))
@@ -112,6 +121,50 @@ func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[P
 		}
 	}
 	return reply(page, nil)
+}
+
+type snapshotsInput struct {
+	PathParam
+	PageParams
+}
+
+func listSnapshots(
+	ctx context.Context, c auth.Caller, p dfs.Path, in snapshotsInput,
+) (*body[Page[admin.SnapshotInfo]], error) {
+	page := Page[admin.SnapshotInfo]{Items: []admin.SnapshotInfo{}}
+	for s, err := range admin.For(c.Client).Snapshots(ctx, p, false) {
+		if err != nil || (s.Name > in.After && !page.add(*admin.DescribeSnapshot(s), s.Name, in.Limit)) {
+			return reply(page, err)
+		}
+	}
+	return reply(page, nil)
+}
+
+// SnapshotParams name a dataset snapshot of a directory.
+type SnapshotParams struct {
+	PathParam
+	Name string `query:"name" required:"true" maxLength:"255" example:"v1"`
+}
+
+type createSnapshotInput struct {
+	SnapshotParams
+	Repository string `query:"repository" pattern:"^/" maxLength:"4096" doc:"Another directory for the manifest."`
+	Copy       bool   `query:"copy" doc:"Also copy the files to the repository."`
+	Mode       string `query:"mode" pattern:"^0?[04]{3}$" doc:"By default, no wider than the most private file."`
+}
+
+func createSnapshot(
+	ctx context.Context, c auth.Caller, p dfs.Path, in createSnapshotInput,
+) (*body[admin.JobInfo], error) {
+	o := admin.SnapshotOptions{Repository: dfs.Path(in.Repository), Copy: in.Copy}
+	if in.Mode != "" {
+		o.Mode = new(parseMode(in.Mode))
+	}
+	return replyJob(admin.For(c.Client).SubmitJob(ctx, o.Job(job.CreateSnapshot, p, in.Name)))
+}
+
+func removeSnapshot(ctx context.Context, c auth.Caller, p dfs.Path, in SnapshotParams) (*body[admin.JobInfo], error) {
+	return replyJob(admin.For(c.Client).SubmitJob(ctx, admin.SnapshotOptions{}.Job(job.RemoveSnapshot, p, in.Name)))
 }
 
 // Usage holds the totals of a tree, without its root directory.

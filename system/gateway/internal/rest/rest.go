@@ -227,6 +227,8 @@ func problem(err error) (p *huma.ErrorModel) {
 		return p
 	case errors.Is(err, auth.ErrUnauthenticated):
 		return newProblem(http.StatusUnauthorized, err.Error())
+	case errors.Is(err, object.ErrContentLost):
+		return newProblem(http.StatusGone, err.Error())
 	case errors.Is(err, object.ErrBody):
 		return newProblem(http.StatusBadRequest, err.Error())
 	}

@@ -63,11 +63,13 @@ func (b *store) HeadBucket(ctx context.Context, in *s3.HeadBucketInput) (*s3.Hea
 
 // GetBucketAcl returns an ACL that names only the owner. versitygw calls it for nearly every
 // request, to check that the bucket exists. For a GET or HEAD of an object, it returns an empty ACL
-// without that check, which request.missing makes later if the key is not found.
+// without that check, which request.missing makes later if the key is not found. A listing within a
+// dataset snapshot needs no check either.
 //
 //nolint:staticcheck // versitygw chose the name.
 func (b *store) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) ([]byte, error) {
-	if ctx.Value(readsObject) != nil && header(ctx, "X-Amz-Expected-Bucket-Owner") == nil {
+	skips := ctx.Value(readsObject) != nil || b.listsSnapshot(ctx, text(in.Bucket))
+	if skips && header(ctx, "X-Amz-Expected-Bucket-Owner") == nil {
 		return []byte("{}"), nil
 	}
 

@@ -178,6 +178,10 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 
 	skipped, began := 0, l.from
 	err := l.entries(s.Path, from, func(e *dfs.FileStatus) error {
+		if l.hides(e, key) {
+			return nil
+		}
+
 		empty = false
 		if err := release(e.Name); err != nil {
 			return err
@@ -274,7 +278,7 @@ func (l *lister) earlierEntries(dir dfs.Path, from string, visit func(*dfs.FileS
 			continue
 		}
 
-		s, err := l.c.Stat(l.ctx, string(dir.Join(from[:i])), client.WithoutSync())
+		s, err := l.statListed(dir.Join(from[:i]))
 		if err == nil {
 			named := *s
 			named.Name, named.Path = from[:i], dir.Join(from[:i]) // A hard link may be reported under another name.

@@ -39,11 +39,11 @@ func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, e
 	s, err := object.Stat(r.ctx, r.c, p)
 	switch {
 	case object.IsAbsent(err):
-		return nil, r.missing(bucket)
+		return nil, r.missingAt(bucket, p)
 	case err != nil:
 		return nil, err
 	case s.IsDir() != isDir || (!isDir && (s.Type != dfs.TypeFile || !s.Completed)):
-		return nil, r.missing(bucket)
+		return nil, r.missingAt(bucket, p)
 	case s.Unreadable:
 		return nil, s3err.GetAPIError(s3err.ErrAccessDenied)
 	case !isDir || s.Xattr[metadataXattr] != nil:
@@ -54,7 +54,7 @@ func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, e
 		if err != nil {
 			return nil, err
 		}
-		return nil, r.missing(bucket)
+		return nil, r.missingAt(bucket, p)
 	}
 	return s, nil
 }

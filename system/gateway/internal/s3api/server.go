@@ -68,7 +68,9 @@ func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 	b := &store{
 		Config: cfg, ctx: ctx, uploads: admin.For(own).Records(proto.RecordKind_RECORD_KIND_UPLOAD),
 		statTopLevel: func(name string) (*dfs.FileStatus, error) { return own.Stat(ctx, "/"+name) },
+		inSnapshot:   func(p dfs.Path) bool { return inSnapshot(ctx, own, p) },
 	}
+
 	options := []s3api.Option{
 		s3api.WithQuiet(), s3api.WithKeepAlive(), s3api.WithMpMaxParts(maxParts),
 		s3api.WithMiddleware("/", b.observe), s3api.WithMiddleware("/", b.auditRefusals),

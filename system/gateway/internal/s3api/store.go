@@ -34,6 +34,9 @@ type store struct {
 	// statTopLevel looks up a name in the root directory. versitygw needs that before it has
 	// authenticated a request.
 	statTopLevel func(name string) (*dfs.FileStatus, error)
+	// inSnapshot reports whether a path is in a dataset snapshot. That proves, usually without a
+	// master, that its bucket exists.
+	inSnapshot func(dfs.Path) bool
 }
 
 // request is one S3 request, with its caller and its bucket.
@@ -222,6 +225,8 @@ func (b *store) convert(err error) error {
 		return known
 	case errors.Is(err, auth.ErrUnauthenticated):
 		return s3err.GetAPIError(s3err.ErrAccessDenied)
+	case errors.Is(err, object.ErrContentLost):
+		return apiError(http.StatusGone, "SnapshotContentLost", err.Error())
 	case errors.Is(err, object.ErrBodyLength):
 		return s3err.GetAPIError(s3err.ErrContentLengthMismatch)
 	case errors.Is(err, object.ErrBody):

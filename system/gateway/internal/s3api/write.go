@@ -202,7 +202,7 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		} else if isDir {
 			err = r.putDirectory(p, text(in.Key), m, properties, c)
 		} else {
-			_, err = r.put(put, c)
+			err = r.putCopy(put, source, c)
 		}
 
 		if dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.Incomplete) {
@@ -220,6 +220,24 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 		m.Checksum.setIn(out.CopyObjectResult)
 		return out, err
 	})
+}
+
+// putCopy is like put for a copy of source. It reads a file of a dataset snapshot itself, to tell
+// lost content from a lost race for the target.
+func (r *request) putCopy(p object.Put, source *dfs.FileStatus, c conditions) error {
+	if source.Snapshot != nil {
+		body, err := object.ReadRange(r.ctx, r.c.Client, source, 0, source.Length)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = body.Close() }()
+
+		p.Sources = nil
+		p.Body = body
+	}
+
+	_, err := r.put(p, c)
+	return err
 }
 
 // checksumOf reads a file and returns its checksum.

@@ -55,7 +55,8 @@ func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
 func (v *view) grant(s *proto.DatasetSnapshot, op *proto.Operation, p dfs.Path) (*proto.Result, error) {
 	dir := dfs.Path(s.Directory)
 	v.reveals = coherence.Read{Path: s.Directory}
-	if _, err := namespace.Directory(v.reader, v.req, dir, namespace.PermSearch, opOpenSnapshot); err != nil {
+	n, err := namespace.Directory(v.reader, v.req, dir, namespace.PermSearch, opOpenSnapshot)
+	if err != nil {
 		return nil, err
 	}
 	if s.Removing {
@@ -74,6 +75,7 @@ func (v *view) grant(s *proto.DatasetSnapshot, op *proto.Operation, p dfs.Path) 
 
 	return &proto.Result{SnapshotGrant: &proto.SnapshotGrant{
 		Snapshot: s, Token: v.req.Signer().Snapshot(s.Source), LeaseNs: int64(snapshot.Lease),
+		ObjectStore: v.statusFor(n, dir).ObjectStore,
 	}}, nil
 }
 

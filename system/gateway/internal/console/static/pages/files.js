@@ -16,6 +16,12 @@ const persistence = {
   NOT_PERSISTED: ["Only in the cache", "warn"],
 };
 
+const protection = {
+  versions: ["Object versions", "good"],
+  copies: ["Copies", "good"],
+  none: ["Only detects changes", "warn"],
+};
+
 // previousPages maps the address of a page of entries to that of the page before it, because the API
 // only lists forward.
 const previousPages = new Map();
@@ -42,15 +48,16 @@ export default {
     const after = from ? justBefore(from) : view.parameters.get("after");
     const page = await view.get("/entries", { path, after, limit: pageEntries, locations: true });
     summarize(view, [entry, ...page.items.filter(isDirectory)]);
-    return { entry, page };
+    const virtual = entry.inSnapshot || entry.name === ".snapshot";
+    return { entry, page, snapshots: virtual ? null : await view.get("/snapshots", { path }) };
   },
 
-  render({ entry, page, blocks }, view) {
+  render({ entry, page, blocks, snapshots }, view) {
     return [
       h("div.toolbar", { key: "toolbar" }, breadcrumbs(entry.path),
-        h("div.actions", actions(view, entry, false),
+        h("div.actions", entry.inSnapshot && badge("Read-only snapshot", "info"), actions(view, entry, false),
           button("", () => view.refresh(), { icon: "refresh", "aria-label": "Refresh", title: "Refresh" }))),
-      page ? directory(view, entry, page) : file(view, entry, blocks),
+      page ? directory(view, entry, page, snapshots) : file(view, entry, blocks),
     ];
   },
 };
@@ -90,7 +97,7 @@ function breadcrumbs(path) {
     crumb("Root", 0), names.map((n, i) => [h("span", { "aria-hidden": "true" }, "/"), crumb(name(n), i + 1)]));
 }
 
-function directory(view, entry, page) {
+function directory(view, entry, page, snapshots) {
   const { path } = entry;
   const { summaries } = view.state;
   const [after, from] = [view.parameters.get("after"), view.parameters.get("from")];
@@ -124,6 +131,7 @@ function directory(view, entry, page) {
     button("Next", next, { disabled: !page.next }));
   return [
     totals(summaries.get(path)),
+    snapshots?.items.length > 0 && snapshotTable(view, path, snapshots),
     card("Entries",
       h("div.actions", h("form", { onsubmit },
         h("input", { type: "search", name: "name", placeholder: label, "aria-label": label, autocomplete: "off" })),
@@ -140,6 +148,23 @@ function directory(view, entry, page) {
         ]),
       pager() && h("footer", h("span", `${plural(page.items.length, "entry", "entries")} on this page`), pager())),
   ];
+}
+
+// snapshotTable shows a directory's dataset snapshots. One that the user may not read has no digest.
+function snapshotTable(view, path, { items, next }) {
+  const label = (s) => (s.removing
+    ? [h("span.clip", name(s.name)), badge("Being removed", "warn")]
+    : h("a.clip", { href: href("files", { path: s.path }), title: s.name }, name(s.name)));
+  const all = href("files", { path: `${path === "/" ? "" : path}/.snapshot` });
+  return card("Dataset snapshots", next && h("a", { href: all }, "Show all"),
+    pagedTable(view, "Dataset snapshots", items, (s) => s.name, [
+      ["Name", (s) => h("div.entry", label(s)), "grow"],
+      ["Digest", (s) => (s.digest ? h("code", { title: s.digest }, `${s.digest.slice(0, 19)}…`) : none)],
+      ["Files", (s) => (s.digest ? count(s.files) : none), "number"],
+      ["Size", (s) => (s.digest ? bytes(s.bytes) : none), "number"],
+      ["Protection", (s) => badge(...protection[s.protection])],
+      ["Created", (s) => dateTime(s.created), "muted"],
+    ]));
 }
 
 // totals shows a directory's summary, which is undefined while it loads and null if that failed.
