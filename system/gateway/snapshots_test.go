@@ -109,7 +109,7 @@ func (f *fixture) checkSnapshotAccess(root string) {
 	f.expect(f.call(f.restrictedRoot(dfs.Scope{Path: "/data/s/d"}), read+"d/a", nil), 403)
 
 	f.ok(f.store.AddPublic(f.ctx, dfs.Path(root+"d")))
-	f.expect(f.call(user{}, read+"d/a", nil), 200)
+	testenv.Until(f.T, "the path is public", func() bool { return f.call(user{}, read+"d/a", nil).StatusCode == 200 })
 	f.expect(f.call(user{}, read+"z", nil), 401)
 }
 

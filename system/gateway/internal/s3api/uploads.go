@@ -170,6 +170,8 @@ func (r *request) createUpload(u upload, target dfs.Path) error {
 			return err
 		} else if !s.IsDir() {
 			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
+		} else if s.Snapshot != nil {
+			return dfs.Errorf(dfs.ReadOnly, "upload to", string(target), "dataset snapshots are read-only")
 		} else if s.MountPoint {
 			places = nil
 		}
