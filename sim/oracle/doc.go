@@ -20,6 +20,7 @@
 //	Import            durability          after a load, the namespace equals the under store
 //	Versions          immutable versions  each write creates exactly one version
 //	Labels            immutable versions  content attributes change together with the bytes
+//	DatasetSnapshots  immutable versions  a dataset snapshot keeps the files that it recorded
 //	Contents          cache integrity     every byte read belongs to the right write
 //	WholeValues       immutable versions  a descriptor reads one version that was current at open
 //	AppendLog         exactly-once        appended records appear once, whole and in order

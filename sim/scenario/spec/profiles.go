@@ -37,7 +37,12 @@ var leaderFaults = []string{KindKillLeader, KindCutLeader, "pause-leader", "deny
 
 // profiles lists the profiles. Seed n uses profiles[n%len(profiles)], so that even a short range of
 // seeds runs each of them.
-var profiles = []Profile{
+var profiles = slices.Concat(
+	commonProfiles, []Profile{fuseProfile, permissionsProfile},
+	commonProfiles, []Profile{snapshotsProfile, permissionsProfile},
+)
+
+var commonProfiles = []Profile{
 	general,
 	{
 		name:           "cache-pressure",
@@ -196,14 +201,27 @@ var profiles = []Profile{
 			}
 		},
 	},
-	fuseProfile,
-	{
-		name:       "permissions",
-		operations: []string{"tenants"},
-		moreFaults: []string{
-			KindKillLeader, KindCutLeader, "pause-leader", "cut-client", "restart-worker", "stall-disk",
-		},
-		configure: func(s *Scenario, rng *rand.Rand) { s.Workers = 1 + rng.IntN(2) },
+}
+
+var permissionsProfile = Profile{
+	name:       "permissions",
+	operations: []string{"tenants"},
+	moreFaults: []string{
+		KindKillLeader, KindCutLeader, "pause-leader", "cut-client", "restart-worker", "stall-disk",
+	},
+	configure: func(s *Scenario, rng *rand.Rand) { s.Workers = 1 + rng.IntN(2) },
+}
+
+var snapshotsProfile = Profile{
+	name:       "snapshots",
+	operations: []string{"snapshot"},
+	oneOf:      FaultNames(),
+	moreFaults: []string{KindKillLeader, "restart-worker", "cut-client", KindLostReplies, KindBrownout},
+	calmOdds:   6,
+	configure: func(s *Scenario, rng *rand.Rand) {
+		s.Duration = 45 * time.Second // A removal takes more than 10 s.
+		s.Workers, s.Clients = 2+rng.IntN(2), 2+rng.IntN(2)
+		s.Rate /= 4
 	},
 }
 

@@ -93,8 +93,8 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	s.swarmData(rng)
 
 	for _, name := range SwarmOperations() {
-		// The operation "tenants" adds stores and policies, so only its own profile has it.
-		if name != "tenants" && !slices.Contains(LongOperations, name) && rng.IntN(3) > 0 {
+		// Two operations add stores, so only their own profiles have them.
+		if name != "tenants" && name != "snapshot" && !slices.Contains(LongOperations, name) && rng.IntN(3) > 0 {
 			s.Mix[name] = 1 + rng.IntN(20)
 		}
 	}

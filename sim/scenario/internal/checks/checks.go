@@ -229,7 +229,7 @@ var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
 	"compaction",
-	"tenants", "symlinks",
+	"tenants", "symlinks", "snapshot",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

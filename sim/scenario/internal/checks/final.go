@@ -58,6 +58,12 @@ func (j *Final) checkAll() {
 		for _, m := range u.TTLs {
 			j.CheckExpired(u, m)
 		}
+
+		if u.Snapshots != nil {
+			j.requestWithin(finalCheckTimeout/2, func(ctx context.Context) error {
+				return u.Snapshots.Finish(ctx, j.Client)
+			})
+		}
 	}
 
 	for i := range j.Run.Registers.Len() {

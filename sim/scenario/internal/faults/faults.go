@@ -319,6 +319,12 @@ func (in *Injector) traceFault(f spec.Fault) (ended func()) {
 // replaces the first, and the under store recovers as soon as either ends.
 func injectStoreFault(in *Injector, f spec.Fault, _ int) func() {
 	in.Faults.StoreFaultUntil = max(in.Faults.StoreFaultUntil, in.World.Sched.Elapsed()+f.For)
-	_ = in.Cluster.Store.SetFaults(f.StoreFaults()) // validated by Check
-	return func() { _ = in.Cluster.Store.SetFaults(store.Faults{}) }
+	in.setStoreFaults(f.StoreFaults())
+	return func() { in.setStoreFaults(store.Faults{}) }
+}
+
+func (in *Injector) setStoreFaults(f store.Faults) {
+	for _, s := range append([]*store.Store{in.Cluster.Store}, in.FaultyStores...) {
+		_ = s.SetFaults(f) // validated by Check
+	}
 }

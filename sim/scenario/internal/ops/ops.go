@@ -5,6 +5,7 @@ package ops
 import (
 	"context"
 
+	"github.com/forebay/forebay/sim/scenario/internal/snapshots"
 	"github.com/forebay/forebay/sim/scenario/internal/tenants"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 )
@@ -72,6 +73,7 @@ var ByName = map[string]Operation{
 	"scan":               scan,
 	"compaction":         compaction,
 	"share":              share,
+	"snapshot":           snapshots.Run,
 	"stat":               stat,
 	"symlinks":           symlinks,
 	"tenants":            tenants.Run,

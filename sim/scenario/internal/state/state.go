@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/trace"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/config"
@@ -31,6 +32,8 @@ type State struct {
 	Cluster *cluster.Cluster
 	Store   ufs.Store // direct access to the under store, without latency or faults
 	Trace   *trace.Recorder
+
+	FaultyStores []*store.Store // further stores that get the faults of Cluster.Store
 
 	Oracles
 	Faults FaultHistory

@@ -49,8 +49,18 @@ type User struct {
 	TTLs    []ExpiringFile
 	DataSet *DataSet // nil until the first epoch
 
+	Snapshots Script // nil until the first operation on dataset snapshots
+
 	Began   time.Duration // start of the current operation
 	Audited time.Duration // when AuditReplicas last ran
+}
+
+// Script is work that spans many operations.
+type Script interface {
+	// Step performs one operation.
+	Step(ctx context.Context) error
+	// Finish is a part of the final check, whose client is c.
+	Finish(ctx context.Context, c *client.Client) error
 }
 
 // Population holds the users that run the workload.
