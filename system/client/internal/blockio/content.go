@@ -95,7 +95,12 @@ func (t *content) blockAt(offset int64) (index uint32, end int64) {
 // The list is never empty. If there is no worker, the error is Unavailable (retry), Stale (reopen
 // the file) or DataLost.
 func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, error) {
-	live, err := t.c.core.workers.get(ctx)
+	get := t.c.core.workers.get
+	if t.status.Snapshot != nil {
+		get = t.c.core.workers.getForSnapshot
+	}
+
+	live, err := get(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -40,6 +40,8 @@ type workerList struct {
 	c        *session.Conn
 	loading  *host.Mutex  // held during a refresh
 	smallest atomic.Int64 // the capacity in bytes of the smallest live worker, or 0
+	// superseded is set from the leader's report of another version until the next refresh.
+	superseded atomic.Bool
 
 	mu         sync.Mutex
 	live       *placement.Ring // nil until the first load
@@ -72,6 +74,7 @@ func (w *workerList) observe(version uint64) {
 	switch {
 	case w.live == nil:
 	case version != w.version:
+		w.superseded.Store(true)
 		w.stale = true
 		w.unchanged = 0
 	case !w.stale:
@@ -123,23 +126,25 @@ func (w *workerList) get(ctx context.Context) (*placement.Ring, error) {
 	return w.load(ctx)
 }
 
+// getForSnapshot is like get, for reads in a dataset snapshot, which must not stall while the
+// masters are down. It refreshes a list in the background, unless the leader has announced another.
+func (w *workerList) getForSnapshot(ctx context.Context) (*placement.Ring, error) {
+	live, recent := w.cached()
+	if live == nil || len(live.Workers()) == 0 || w.superseded.Load() {
+		return w.get(ctx)
+	}
+
+	if !recent {
+		w.startRefresh()
+	}
+	return live, nil
+}
+
 // refresh starts to reload the list, unless another caller has. It returns the new list if that
 // arrives within refreshTimeout, and otherwise the old one. The request outlives the wait, because
 // an overloaded master answers later.
 func (w *workerList) refresh(ctx context.Context) (*placement.Ring, error) {
-	if w.loading.TryLock() {
-		done := w.c.Host.NewEvent()
-		w.c.Host.Go("list-workers", func() {
-			defer done.Set()
-			defer w.loading.Unlock()
-
-			if _, err := w.load(w.c.Context); err != nil {
-				w.mu.Lock()
-				defer w.mu.Unlock()
-				w.retryAfter = w.c.Host.Now().Add(refreshTimeout)
-			}
-		})
-
+	if done := w.startRefresh(); done != nil {
 		bounded, cancel := w.c.Host.WithTimeout(ctx, refreshTimeout)
 		defer cancel()
 		if done.Wait(bounded) != nil && ctx.Err() != nil {
@@ -149,6 +154,28 @@ func (w *workerList) refresh(ctx context.Context) (*placement.Ring, error) {
 
 	live, _ := w.cached()
 	return live, nil
+}
+
+// startRefresh starts to reload the list, and returns an event that is set when that has ended. It
+// returns nil if another caller is reloading it.
+func (w *workerList) startRefresh() host.Event {
+	if !w.loading.TryLock() {
+		return nil
+	}
+
+	w.superseded.Store(false)
+	done := w.c.Host.NewEvent()
+	w.c.Host.Go("list-workers", func() {
+		defer done.Set()
+		defer w.loading.Unlock()
+
+		if _, err := w.load(w.c.Context); err != nil {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.retryAfter = w.c.Host.Now().Add(refreshTimeout)
+		}
+	})
+	return done
 }
 
 // load fetches the worker list with the client's own identity. The first request is sent unbatched,
@@ -200,6 +227,7 @@ func (w *workerList) load(ctx context.Context) (*placement.Ring, error) {
 	w.version = version
 	w.loaded = w.c.Host.Now()
 	w.stale = false
+	w.superseded.Store(false)
 	return live, nil
 }
 
