@@ -138,3 +138,21 @@ func TestPersistBrownout(t *testing.T) {
 		t.Errorf("%d writes, %d failed, %d faults; %v", w.Count, w.Failed, r.Faults, r.Violations)
 	}
 }
+
+// TestDatasetSnapshotSparesMasters checks that reads reach the masters only in the live tree.
+func TestDatasetSnapshotSparesMasters(t *testing.T) {
+	s, err := spec.Parse([]byte(`{workers: 2, clients: 4, duration: 8s, rampUp: 1s, measureFrom: 6s, rate: 25,
+files: 10, fileSize: 100, mix: {stat: 1, read: 1, list: 1}}`))
+	ok(t, err)
+
+	for _, s.DatasetSnapshot = range []bool{false, true} {
+		r, err := Run(t.Context(), s, Options{Seed: 1})
+		ok(t, err)
+
+		m := r.Phases[0].Metrics
+		spared := m["master_requests_per_s"] < 10
+		if r.ViolationCount > 0 || m["operations_per_s"] < 50 || spared != s.DatasetSnapshot {
+			t.Errorf("datasetSnapshot = %v: metrics %v, violations %v", s.DatasetSnapshot, m, r.Violations)
+		}
+	}
+}
