@@ -186,7 +186,9 @@ func (s *Study) figure(r *harness.Result, p Plot) plot.Figure {
 			if against.Runs < summary.Runs {
 				continue
 			}
-			at.X = against.Median
+
+			// Each value gets a tick, so nearly equal ones must coincide.
+			at.X, _ = strconv.ParseFloat(fmt.Sprintf("%.2g", against.Median), 64)
 		}
 
 		value := plot.Value{Y: summary.Median, Low: summary.Low, High: summary.High}

@@ -213,8 +213,8 @@ const (
 	proofNs     = 1000 // to compute the membership proof of one entry
 )
 
-// manifestNs returns the cost of reading a chunk like a small file, verifying it and, at the server,
-// proving its entries.
+// manifestNs returns the cost of reading a chunk like a small file, verifying it and, at the
+// server, proving its entries.
 func (m *Model) manifestNs(r *proto.ReadManifestResponse, server bool) float64 {
 	read := m.end(proto.Data_Read_FullMethodName, server)
 	ns := read.CallNs + (read.KiBNs+verifyKiBNs)*float64(len(r.Data))/1024
