@@ -449,3 +449,16 @@ func TestMoveNamesRepository(t *testing.T) {
 		t.Errorf("job = %v, want it to name the repository", j)
 	}
 }
+
+// TestSnapshotJobVanishedDirectory checks that a file which was removed before a creation is left
+// out, although its directory vanishes between the listing of its parent and its own.
+func TestSnapshotJobVanishedDirectory(t *testing.T) {
+	r := newSnapshotRig(t, 1, false, 2, 1)
+	r.create("v1", admin.SnapshotOptions{})
+	r.step("remove", func(ctx context.Context) error { return r.c.Store.Remove(ctx, "data/0001/f000001") })
+
+	r.c.Store.Break("data/0001", dfs.NotFound)
+	if got := r.create("v2", admin.SnapshotOptions{}); got.Files != 1 {
+		t.Errorf("snapshot = %+v, want one file", got)
+	}
+}

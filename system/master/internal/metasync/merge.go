@@ -1,6 +1,7 @@
 package metasync
 
 import (
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -287,7 +288,7 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 		// this name. Unless the listing is locked, ask the store again.
 		p := j.sync.Dir.Join(n.Name)
 		if j.lock == nil {
-			return j.s.syncPath(j.ctx, p)
+			return j.syncAgain(p, d.Gone)
 		}
 		if err := j.s.removeDescendants(j.ctx, j.lock, p, n, d.Entry); err != nil {
 			return err
@@ -308,6 +309,32 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 		err = j.s.h.Sleep(j.ctx, min(j.s.h.Now().Sub(began)/2, maxPause))
 	}
 	return err
+}
+
+// syncAgain syncs the entry at p. If it is an unlisted directory that the store has by now, its
+// tree is synced too, because the listing has not covered what the namespace has there.
+func (j *join) syncAgain(p dfs.Path, unlisted bool) error {
+	if err := j.s.syncPath(j.ctx, p); err != nil || !unlisted || j.shallow {
+		return err
+	}
+	if n, _, _, _ := j.s.m.Peek(p); n == nil || !n.IsDir() || n.MountID != 0 || n.Persist != dfs.Persisted {
+		return nil
+	}
+
+	below := &treeSync{
+		s: j.s, mountID: j.mountID, store: j.store, root: p, rel: ufs.Join(j.rel, j.root.Relative(p)), user: j.user,
+		maxEntries: smallChunk / 10, progress: &Progress{path: p},
+	}
+
+	switch err := below.run(j.ctx, false); {
+	case errors.Is(err, errPaused): // A large listing must not wait inside another one.
+		return namespace.ErrListingOutdated
+	case isAbsent(err):
+		return j.s.syncPath(j.ctx, p)
+	default:
+		j.done.Skipped = append(j.done.Skipped, below.progress.Skipped...)
+		return err
+	}
 }
 
 // flush applies the batch. finished is nil, or the listing if this is its last batch.

@@ -173,8 +173,10 @@ func (a *attempt) list() error {
 	err := ufs.TreeListing{
 		Host: a.s.h, Store: a.store, Dir: a.rel, Shallow: a.shallow, Visit: a.visit,
 		Skip: func(key string, err error) {
-			a.chunker.skip(key)
+			// A directory that has vanished since its parent was listed counts as empty. Skipping
+			// it would keep files that were removed long ago, in a tree that is marked as synced.
 			if !isAbsent(err) {
+				a.chunker.skip(key)
 				a.skipped = append(a.skipped, dfs.Wrap(err, "list", string(a.root.Join(key[:len(key)-1]))))
 			}
 		},
