@@ -31,6 +31,8 @@ type Repository struct {
 	Dir   string // ends in ufs.SnapshotRepository
 	// Pace, if not nil, blocks until a rate limit allows the bytes and requests. Locks are exempt.
 	Pace func(ctx context.Context, bytes, requests int64) error
+
+	lastChunkWasNew atomic.Bool
 }
 
 func (r *Repository) path(name string) string { return ufs.Join(r.Dir, name) }
@@ -139,7 +141,19 @@ func (r *Repository) list(ctx context.Context, dir, after string, visit func(key
 
 // PutChunk stores a chunk, unless the repository has it intact. The caller must hold a Lock.
 func (r *Repository) PutChunk(ctx context.Context, c *manifest.Chunk) (written bool, err error) {
-	return r.ensure(ctx, snapshot.ChunkPath(c.Ref().Digest), c.Bytes())
+	defer func() { r.lastChunkWasNew.Store(written) }()
+	name := snapshot.ChunkPath(c.Ref().Digest)
+
+	// New chunks come in runs, and looking for a missing object takes three requests.
+	if r.lastChunkWasNew.Load() {
+		if err := r.pace(ctx, c.Ref().Size, 1); err != nil {
+			return false, err
+		}
+		if err := r.write(ctx, name, c.Bytes(), ufs.Condition{Absent: true}); !dfs.IsKind(err, dfs.AlreadyExists) {
+			return err == nil, err
+		}
+	}
+	return r.ensure(ctx, name, c.Bytes())
 }
 
 // Chunk reads and verifies a chunk. ref must pass manifest.ValidRef.
