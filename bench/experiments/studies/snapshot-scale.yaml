@@ -12,11 +12,11 @@ scenario:
 seeds: 1
 axes:
   # Clients start once the new leader's worker list is final. When all have started, one period of
-  # confirmations is measured: 7 s, and the pause before the next operation.
+  # confirmations is measured, which is 7 s.
   rate per client:
-    0.3: {groups: [{weight: 1, from: 12s, rate: 0.3, mix: {stat: 3, read: 1}}], measureFrom: 22.4s, duration: 32.7s}
-    1: {groups: [{weight: 1, from: 12s, rate: 1, mix: {stat: 3, read: 1}}], measureFrom: 20s, duration: 28s}
-    3: {groups: [{weight: 1, from: 12s, rate: 3, mix: {stat: 3, read: 1}}], measureFrom: 19.4s, duration: 26.7s}
+    0.3: {groups: [{weight: 1, from: 12s, rate: 0.3, mix: {stat: 3, read: 1}}], measureFrom: 22.4s, duration: 29.4s}
+    1: {groups: [{weight: 1, from: 12s, rate: 1, mix: {stat: 3, read: 1}}], measureFrom: 20s, duration: 27s}
+    3: {groups: [{weight: 1, from: 12s, rate: 3, mix: {stat: 3, read: 1}}], measureFrom: 19.4s, duration: 26.4s}
   tree:
     dataset snapshot: {datasetSnapshot: true}
     live tree: {}

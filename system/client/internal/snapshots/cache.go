@@ -165,8 +165,9 @@ func (r *Resolver) Free(
 
 // readerOf returns a Reader of the snapshot that has the entry s.
 func (r *Resolver) readerOf(ctx context.Context, view *session.View, s *dfs.FileStatus) (*snapshot.Reader, error) {
-	reader, err := r.usable(ctx, view, s.Path)
-	if reader == nil && err == nil {
+	var err error
+	reader := r.usable(view, s.Path)
+	if reader == nil {
 		return r.Open(ctx, view, s.Path)
 	}
 	return reader, err

@@ -12,10 +12,16 @@ import (
 	"github.com/forebay/forebay/system/snapshot"
 )
 
-// confirmationWait is how long a read waits for a master to confirm a grant whose lease has ended.
-// It outlasts a failover. A confirmation starts this long before the end of the lease, so a steady
-// reader does not wait even if the masters are down.
-const confirmationWait = 3 * time.Second
+// A grant outlasts its lease only if the client has asked to confirm it during that lease, and no
+// master has answered since. An idle client therefore keeps confirming, or drops the grant.
+// Otherwise a short outage could bring back a snapshot that was removed long before.
+const (
+	// confirmationLead is how long before the end of a lease its confirmation starts. It outlasts a
+	// failover.
+	confirmationLead = 3 * time.Second
+	// maxIdle is how long a grant is kept after its last use.
+	maxIdle = 15 * time.Minute
+)
 
 var probeUnconfirmed = host.NewProbe("a dataset snapshot is read while no master answers")
 
@@ -24,15 +30,26 @@ type grantKey struct {
 	root     dfs.Path
 }
 
-// grant is one answer of a master.
+// grant is the masters' latest answer for one identity and snapshot. Resolver.mu guards it.
 type grant struct {
-	key       grantKey
-	reader    *snapshot.Reader
-	requested time.Time
+	key        grantKey
+	reader     *snapshot.Reader
+	requested  time.Time
+	used       time.Time
+	unanswered bool // a confirmation has started during the lease
+}
 
-	// The confirmation, once it has begun. Resolver.mu guards both fields.
-	confirming time.Time
-	superseded host.Event // set when the grant has been replaced or dropped
+func (g *grant) leaseLeft(now time.Time) time.Duration {
+	return time.Duration(g.reader.Grant.LeaseNs) - now.Sub(g.requested).Abs()
+}
+
+// remaining returns how much longer g may be used, unless a master answers.
+func (g *grant) remaining(now time.Time) time.Duration {
+	left := g.leaseLeft(now)
+	if left <= 0 && g.unanswered {
+		left = security.ReadTokenLifetime - now.Sub(g.requested).Abs()
+	}
+	return max(left, 0)
 }
 
 // askMaster sends op to a master. If the result is a grant, it keeps that and returns its Reader.
@@ -53,7 +70,17 @@ func (r *Resolver) askMaster(
 	key := grantKey{view.IdentityKey(), snapshot.Root(reader.Grant.Snapshot)}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.grants.Put(key, &grant{key: key, reader: reader, requested: requested})
+
+	g := r.grants.Get(key)
+	if g == nil {
+		g = &grant{key: key, used: requested}
+		r.conn.Host.Go("confirm-grant", func() { r.maintain(view, g) })
+	}
+
+	g.reader = reader
+	g.requested = requested
+	g.unanswered = false
+	r.grants.Put(key, g)
 	r.latest.Put(idOf(reader), reader)
 	return result, reader, nil
 }
@@ -82,87 +109,54 @@ func (r *Resolver) Covers(view *session.View, path dfs.Path) bool {
 }
 
 // usable returns the Reader with which view may read path, or nil if it must ask a master.
-func (r *Resolver) usable(ctx context.Context, view *session.View, path dfs.Path) (*snapshot.Reader, error) {
+func (r *Resolver) usable(view *session.View, path dfs.Path) *snapshot.Reader {
 	g := r.held(view, path)
 	if g == nil {
-		return nil, nil
+		return nil
 	}
 
-	age := r.age(g)
-	lease := time.Duration(g.reader.Grant.LeaseNs)
-	if age < lease-confirmationWait {
-		return g.reader, nil
-	}
-	if age >= security.ReadTokenLifetime {
-		return nil, nil
-	}
+	now := r.conn.Host.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	superseded, lasted := r.startConfirmation(view, g)
-	if age < lease {
-		return g.reader, nil
+	g.used = now
+	if g.remaining(now) == 0 {
+		return nil
 	}
-
-	if lasted < confirmationWait {
-		bounded, cancel := r.conn.Host.WithTimeout(ctx, confirmationWait-lasted)
-		defer cancel()
-		_ = superseded.Wait(bounded) // The checks below cover the reasons for an error.
-	}
-
-	if !superseded.IsSet() {
+	if g.leaseLeft(now) <= 0 {
 		probeUnconfirmed.Reached(r.conn.Host)
-		return g.reader, ctx.Err()
 	}
-	if next := r.held(view, path); next != nil && r.age(next) < lease {
-		return next.reader, nil
-	}
-	return nil, nil
+	return g.reader
 }
 
 // Remaining returns how long view may use the grant behind s without a master's answer.
 func (r *Resolver) Remaining(view *session.View, s *dfs.FileStatus) time.Duration {
 	g := r.held(view, s.Path)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
 	if g == nil || idOf(g.reader) != s.Snapshot.ID {
 		return 0
 	}
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	limit := time.Duration(g.reader.Grant.LeaseNs)
-	if g.superseded != nil && r.conn.Host.Now().Sub(g.confirming) >= confirmationWait { // No master answers.
-		limit = security.ReadTokenLifetime
-	}
-	return max(limit-r.age(g), 0)
+	return g.remaining(r.conn.Host.Now())
 }
 
-func (r *Resolver) age(g *grant) time.Duration { return r.conn.Host.Now().Sub(g.requested).Abs() }
+// maintain confirms g before each of its leases ends. It drops g when that is refused, expired or
+// idle.
+func (r *Resolver) maintain(view *session.View, g *grant) {
+	for {
+		pause, wanted := r.nextConfirmation(g)
+		if !wanted {
+			break
+		}
 
-// startConfirmation starts to confirm g, unless that has begun. It returns g.superseded, and how
-// long the confirmation has lasted.
-func (r *Resolver) startConfirmation(view *session.View, g *grant) (host.Event, time.Duration) {
-	h := r.conn.Host
-	r.mu.Lock()
-	defer r.mu.Unlock()
-
-	if g.superseded == nil {
-		g.superseded = h.NewEvent()
-		g.confirming = h.Now()
-		h.Go("confirm-grant", func() { r.confirm(view, g) })
-	}
-	return g.superseded, h.Now().Sub(g.confirming).Abs()
-}
-
-// confirm asks for g's snapshot until a master answers or g expires, and then drops g.
-func (r *Resolver) confirm(view *session.View, g *grant) {
-	defer g.superseded.Set()
-
-	retry := r.conn.NewEndlessRetrier()
-	for r.age(g) < security.ReadTokenLifetime && r.held(view, g.key.root) == g {
-		ctx, cancel := r.conn.Host.WithTimeout(r.conn.Context, snapshot.Lease)
-		_, err := r.Open(ctx, view, g.key.root)
-		cancel()
-
-		if !session.Retryable(err) || retry.WaitForMaster(r.conn.Context, err) != nil {
+		var err error
+		if pause > 0 {
+			err = r.conn.Host.Sleep(r.conn.Context, pause)
+		} else {
+			err = r.confirm(view, g.key.root)
+		}
+		if err != nil {
 			break
 		}
 	}
@@ -172,4 +166,37 @@ func (r *Resolver) confirm(view *session.View, g *grant) {
 	if r.grants.Get(g.key) == g {
 		r.grants.Delete(g.key)
 	}
+}
+
+// nextConfirmation returns the time until g needs a confirmation. If that is not positive, the
+// caller must start one.
+func (r *Resolver) nextConfirmation(g *grant) (pause time.Duration, wanted bool) {
+	now := r.conn.Host.Now()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.grants.Get(g.key) != g || g.remaining(now) == 0 || now.Sub(g.used).Abs() > maxIdle {
+		return 0, false
+	}
+
+	pause = g.leaseLeft(now) - confirmationLead
+	g.unanswered = pause <= 0
+	return pause, true
+}
+
+// confirm asks for the grant of root, for up to the time of a lease. It returns an error only if a
+// master has refused, or the client is closed.
+func (r *Resolver) confirm(view *session.View, root dfs.Path) error {
+	ctx, cancel := r.conn.Host.WithTimeout(r.conn.Context, snapshot.Lease)
+	defer cancel()
+
+	reader, err := r.Open(ctx, view, root)
+	switch {
+	case session.Retryable(err):
+		retry := r.conn.NewEndlessRetrier()
+		return retry.WaitForMaster(r.conn.Context, err)
+	case err == nil && snapshot.Root(reader.Grant.Snapshot) != root:
+		return dfs.Errorf(dfs.Stale, "confirm grant", string(root), "the path now leads to another dataset snapshot")
+	}
+	return err
 }

@@ -49,12 +49,7 @@ func (r *Resolver) Read(
 	ctx context.Context, view *session.View, op *pb.Operation, route session.Route,
 ) (*pb.Result, error) {
 	path := dfs.Path(snapshot.PathOf(op))
-	held, err := r.usable(ctx, view, path)
-	if err != nil {
-		return nil, err
-	}
-
-	if held != nil {
+	if held := r.usable(view, path); held != nil {
 		result, err := r.readLocated(ctx, view, held, op, string(path))
 		if !dfs.IsKind(err, dfs.Unauthenticated) { // Otherwise the token has expired, or its key is gone.
 			return result, err
