@@ -355,6 +355,16 @@ func Digest(version string) string {
 	return string(text[:])
 }
 
+// FileFingerprint returns the fingerprint of a file in a file system, which is normally the Digest
+// of version. A user can choose a modification time that gives any digest, and might replace a
+// snapshot repository. So a file in a repository gets the whole of version, and its owner.
+func FileFingerprint(path, version, owner string) string {
+	if InRepository(path) {
+		return version + "-" + owner
+	}
+	return Digest(version)
+}
+
 // TypedStatter is implemented by object stores, whose Stat needs one request to look for an object
 // and another to look for a directory. Call it through StatAs.
 type TypedStatter interface {

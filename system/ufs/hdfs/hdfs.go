@@ -123,14 +123,16 @@ func (s *Store) await(ctx context.Context, f func() error) error {
 // permissionBits are those of a mode that HDFS keeps.
 const permissionBits = 0o1777
 
-func entryOf(name string, st *hdfs.FileStatus) ufs.Entry {
+func entryOf(p string, st *hdfs.FileStatus) ufs.Entry {
+	_, name := ufs.Split(p)
 	e := ufs.Entry{
 		Name: name, Dir: isDir(st), ModTime: time.UnixMilli(int64(st.GetModificationTime())),
 		Mode: st.GetPermission().GetPerm() & permissionBits, Owner: st.GetOwner(), Group: st.GetGroup(),
 	}
 	if !e.Dir {
 		e.Size = int64(st.GetLength())
-		e.Fingerprint = ufs.Digest(fmt.Sprint(st.GetFileId(), st.GetLength(), st.GetModificationTime()))
+		version := fmt.Sprint(st.GetFileId(), st.GetLength(), st.GetModificationTime())
+		e.Fingerprint = ufs.FileFingerprint(p, version, e.Owner)
 	}
 	return e
 }
@@ -147,8 +149,7 @@ func (s *Store) Stat(ctx context.Context, p string) (ufs.Entry, error) {
 	if err != nil {
 		return ufs.Entry{}, err
 	}
-	_, name := ufs.Split(p)
-	return s.withACLs(ctx, p, entryOf(name, st), st)
+	return s.withACLs(ctx, p, entryOf(p, st), st)
 }
 
 // withACLs returns the entry e of p with its ACLs. It sends a request only if st shows any.
@@ -265,7 +266,7 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 
 		target, err := c.stat(s.name(to))
 		switch {
-		case o.IfReplaces && (isAbsent(err) || (err == nil && entryOf("", target).Fingerprint != o.Replaces)):
+		case o.IfReplaces && (isAbsent(err) || (err == nil && entryOf(to, target).Fingerprint != o.Replaces)):
 			err = o.Condition().Refusal(to)
 		case isAbsent(err):
 			err = s.makeParents(c, to)

@@ -107,7 +107,7 @@ func (s *Store) listSigned(ctx context.Context, dir, after string) iter.Seq2[ufs
 					return
 				}
 
-				e := entryOf(from, st)
+				e := entryOf(ufs.Join(dir, from), st)
 				if reason := ufs.WhyUnmappable(from); reason != "" {
 					e = ufs.Entry{Name: from, Unmappable: reason}
 				} else if len(st.GetSymlink()) > 0 {

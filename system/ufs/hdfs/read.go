@@ -34,7 +34,7 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 		}
 
 		st := r.file.Stat().Sys().(*hdfs.FileStatus)
-		e := entryOf("", st)
+		e := entryOf(p, st)
 		r.fingerprint, r.left = e.Fingerprint, min(length, max(e.Size-offset, 0))
 		if e.Dir {
 			return dfs.Errorf(dfs.IsDirectory, "", "", "only files can be read")
@@ -51,7 +51,7 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 		}
 
 		now, err := c.stat(s.name(p))
-		if err == nil && entryOf("", now).Fingerprint != r.fingerprint {
+		if err == nil && entryOf(p, now).Fingerprint != r.fingerprint {
 			return dfs.Errorf(dfs.Unavailable, "", "", "the file changed while it was being opened: try again")
 		} else if err == nil {
 			_, err = r.file.Seek(offset, io.SeekStart)

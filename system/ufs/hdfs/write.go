@@ -231,7 +231,7 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 				return err
 			}
 		}
-		fingerprint = entryOf("", w.finished).Fingerprint
+		fingerprint = entryOf(w.path, w.finished).Fingerprint
 		return nil
 	})
 	if err != nil {
@@ -272,9 +272,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.done = true
-
-	_, name := ufs.Split(o.Path)
-	return entryOf(name, st), nil
+	return entryOf(o.Path, st), nil
 }
 
 // publish sets the attributes of the closed temporary file, and renames it. It can be repeated
@@ -290,7 +288,7 @@ func (w *writer) publish(ctx context.Context, c *client, o ufs.CommitOptions) (*
 		return old, nil
 	}
 
-	if err := o.If.Check(o.Path, exists, entryOf("", old).Fingerprint); err != nil {
+	if err := o.If.Check(o.Path, exists, entryOf(o.Path, old).Fingerprint); err != nil {
 		return nil, err
 	}
 

@@ -132,7 +132,7 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", convert(err, op, w.path)
 	}
-	w.fingerprint = fingerprint(st)
+	w.fingerprint = fingerprint(w.path, st)
 	return w.fingerprint, nil
 }
 
@@ -239,7 +239,7 @@ func (w *writer) describe(name string) error {
 		return err
 	}
 
-	w.entry = w.s.entry(name, st)
+	w.entry = w.s.entry(name, w.path, st)
 	w.entry.Fingerprint = w.fingerprint
 	w.entry.Mode, err = w.s.effectiveMode(w.fd, w.entry.Mode)
 	return err
@@ -253,7 +253,7 @@ func checkReplace(path string, old *unix.Stat_t, c ufs.Condition) error {
 		return c.Check(path, false, "")
 	}
 
-	switch err := c.Check(path, true, fingerprint(old)); {
+	switch err := c.Check(path, true, fingerprint(path, old)); {
 	case err != nil:
 		return err
 	case isDir(old):

@@ -59,7 +59,7 @@ func (s *Store) list(ctx context.Context, path, after string, yield func(ufs.Ent
 
 	names = slices.DeleteFunc(names, func(name string) bool { return name <= after })
 	for batch := range slices.Chunk(names, listBatch) {
-		entries, errs := s.describeAll(ctx, dir, batch)
+		entries, errs := s.describeAll(ctx, dir, path, batch)
 		for i, err := range errs {
 			switch {
 			case ctx.Err() != nil:
@@ -77,14 +77,14 @@ func (s *Store) list(ctx context.Context, path, after string, yield func(ufs.Ent
 }
 
 // describeAll returns the result of describeListed for each name, unless ctx ends.
-func (s *Store) describeAll(ctx context.Context, dir directory, names []string) ([]ufs.Entry, []error) {
+func (s *Store) describeAll(ctx context.Context, dir directory, path string, names []string) ([]ufs.Entry, []error) {
 	entries := make([]ufs.Entry, len(names))
 	errs := make([]error, len(names))
 	group := host.NewGroup(s.h, 0)
 	for first := range min(listConcurrency, len(names)) {
 		_ = group.Go(ctx, "describe entries", func() error { // A group without a limit never fails here.
 			for i := first; i < len(names) && ctx.Err() == nil; i += listConcurrency {
-				entries[i], errs[i] = s.describeListed(dir, names[i])
+				entries[i], errs[i] = s.describeListed(dir, names[i], ufs.Join(path, names[i]))
 			}
 			return nil
 		})
@@ -95,7 +95,7 @@ func (s *Store) describeAll(ctx context.Context, dir directory, names []string) 
 }
 
 // describeListed is like describe, for any name that dir has.
-func (s *Store) describeListed(dir directory, name string) (ufs.Entry, error) {
+func (s *Store) describeListed(dir directory, name, path string) (ufs.Entry, error) {
 	if ufs.IsTemporary(name) {
 		s.removeAbandoned(dir, name)
 		return ufs.Entry{}, unix.ENOENT
@@ -103,7 +103,7 @@ func (s *Store) describeListed(dir directory, name string) (ufs.Entry, error) {
 	if reason := ufs.WhyUnmappable(name); reason != "" {
 		return ufs.Entry{Name: name, Unmappable: reason}, nil
 	}
-	return s.describe(dir, name)
+	return s.describe(dir, name, path)
 }
 
 // removeAbandoned tries to remove a temporary file that a crash left behind.

@@ -151,7 +151,7 @@ func (s *Store) Stat(ctx context.Context, path string) (ufs.Entry, error) {
 	}
 	defer dir.close()
 
-	e, err := s.describe(dir, name)
+	e, err := s.describe(dir, name, path)
 	if err != nil {
 		return ufs.Entry{}, convert(err, op, path)
 	}
@@ -170,8 +170,8 @@ func errSpecialFile(op, path string) error {
 		"it is a pipe, device or socket: only files and directories are served")
 }
 
-// describe returns the entry for name in dir.
-func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
+// describe returns the entry for name in dir, which is at path in the store.
+func (s *Store) describe(dir directory, name, path string) (ufs.Entry, error) {
 	st, err := dir.lstat(name)
 	if err != nil {
 		return ufs.Entry{}, err
@@ -190,7 +190,7 @@ func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
 		return ufs.Entry{Name: name, Unmappable: "it is a pipe, device or socket"}, nil
 	}
 
-	e := s.entry(name, st)
+	e := s.entry(name, path, st)
 	if isSymlink(st) {
 		e.Symlink, err = dir.readlink(name)
 	} else {
@@ -200,13 +200,13 @@ func (s *Store) describe(dir directory, name string) (ufs.Entry, error) {
 }
 
 // entry converts a stat result, leaving Symlink unset.
-func (s *Store) entry(name string, st *unix.Stat_t) ufs.Entry {
+func (s *Store) entry(name, path string, st *unix.Stat_t) ufs.Entry {
 	e := ufs.Entry{
 		Name: name, Dir: isDir(st), ModTime: time.Unix(st.Mtim.Unix()), Mode: permissions(st),
 		Owner: s.names.user(st.Uid), Group: s.names.group(st.Gid),
 	}
 	if isRegular(st) {
-		e.Size, e.Fingerprint = st.Size, fingerprint(st)
+		e.Size, e.Fingerprint = st.Size, fingerprint(path, st)
 	}
 	return e
 }
@@ -214,8 +214,8 @@ func (s *Store) entry(name string, st *unix.Stat_t) ufs.Entry {
 // fingerprint combines size, modification time and inode number. It misses an in-place change that
 // preserves both size and modification time. It omits ctime, which also changes on chmod, link and
 // rename, because each of those would invalidate the cached content.
-func fingerprint(st *unix.Stat_t) string {
-	return ufs.Digest(fmt.Sprintf("%x-%x-%x", st.Size, st.Mtim.Nano(), st.Ino))
+func fingerprint(path string, st *unix.Stat_t) string {
+	return ufs.FileFingerprint(path, fmt.Sprintf("%x-%x-%x", st.Size, st.Mtim.Nano(), st.Ino), fmt.Sprint(st.Uid))
 }
 
 // Remove implements ufs.Store. It removes a symbolic link itself, never its target.

@@ -287,3 +287,27 @@ func TestLinksIntoRepository(t *testing.T) {
 		}
 	}
 }
+
+// TestRepositoryFingerprint checks that all calls give a copy a fingerprint that is not a digest.
+func TestRepositoryFingerprint(t *testing.T) {
+	const path = ufs.SnapshotRepository + "/copy"
+	s := open(t, t.TempDir())
+	w, err := s.Create(t.Context(), path, ufs.CreateOptions{})
+	must(t, err)
+	defer w.Abort()
+
+	made, err := w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o600})
+	must(t, err)
+	found, err := s.Stat(t.Context(), path)
+	must(t, err)
+	r, err := s.Open(t.Context(), path, 0, 1)
+	must(t, err)
+	defer r.Close()
+
+	listed := list(t, s, ufs.SnapshotRepository)["copy"]
+	for _, got := range []string{found.Fingerprint, listed.Fingerprint, ufs.FingerprintOf(r)} {
+		if got != made.Fingerprint || len(got) == len(ufs.Digest("")) {
+			t.Errorf("got %q after the commit of %q", got, made.Fingerprint)
+		}
+	}
+}

@@ -102,7 +102,7 @@ func (r *reader) checkUnchanged() error {
 }
 
 // Fingerprint implements ufs.Fingerprinted.
-func (r *reader) Fingerprint() string { return fingerprint(r.opened) }
+func (r *reader) Fingerprint() string { return fingerprint(r.path, r.opened) }
 
 // Close implements io.Closer.
 func (r *reader) Close() error { return convert(r.f.Close(), "close", r.path) }

@@ -54,7 +54,7 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 	switch {
 	case source.st == nil:
 		return unix.ENOENT
-	case o.IfReplaces && (target.st == nil || fingerprint(target.st) != o.Replaces):
+	case o.IfReplaces && (target.st == nil || fingerprint(to, target.st) != o.Replaces):
 		return o.Condition().Refusal(to)
 	case target.st == nil && o.NoReplace:
 		linked, err := source.dir.renameOrLink(source.name, target.dir, target.name)

@@ -62,8 +62,8 @@ func (c *creation) copyFiles(ctx context.Context, files []*item, earlier []*prot
 }
 
 // separateCacheKeys takes the live file's cache key from each file whose copy a user other than its
-// owner could replace. A file system's fingerprint can be forged, so that user could feed other
-// bytes to the live file's readers.
+// owner could replace. A file system's fingerprint says nothing about the content, and the live
+// file's readers have not chosen to trust the repository.
 func (c *creation) separateCacheKeys(ctx context.Context, files []*item) error {
 	if len(files) == 0 || !ufs.IsPOSIX(c.repo.Store) {
 		return nil

@@ -134,14 +134,9 @@ final class Masters implements Closeable {
 
   /** Executes an operation that needs no session. */
   Result read(Operation.Builder operation) throws IOException {
-    return read(operation, timeout);
-  }
-
-  /** Is like the other read, with limit in place of the client's timeout. */
-  Result read(Operation.Builder operation, Duration limit) throws IOException {
-    for (Retry retry = new Retry(limit, budget::take); ; ) {
+    for (Retry retry = new Retry(timeout, budget::take); ; ) {
       try {
-        return attempt(operation, null, limit);
+        return attempt(operation, null, timeout);
       } catch (IOException e) {
         if (!ForebayException.isTransient(e)) {
           throw e;
