@@ -108,6 +108,7 @@ func (f *fixture) checkSnapshotAccess(root string) {
 	f.expect(f.call(f.restrictedRoot(dfs.Scope{Path: dfs.Path(root + "d")}), read+"z", nil), 403)
 	f.expect(f.call(f.restrictedRoot(dfs.Scope{Path: "/data/s/d"}), read+"d/a", nil), 403)
 
+	f.ok(f.store.AddPublic(f.ctx, "/data/s"))
 	f.ok(f.store.AddPublic(f.ctx, dfs.Path(root+"d")))
 	testenv.Until(f.T, "the path is public", func() bool { return f.call(user{}, read+"d/a", nil).StatusCode == 200 })
 	f.expect(f.call(user{}, read+"z", nil), 401)

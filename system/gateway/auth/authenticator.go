@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // CacheTime is how long a gateway keeps using a credential or the public paths without asking the
@@ -179,7 +180,7 @@ type Caller struct {
 
 // CheckRead returns ErrUnauthenticated if the caller is anonymous and p is not public.
 func (c Caller) CheckRead(p dfs.Path) error {
-	if c.Anonymous && !slices.ContainsFunc(c.public, func(root dfs.Path) bool { return root.Contains(p) }) {
+	if c.Anonymous && !slices.ContainsFunc(c.public, func(root dfs.Path) bool { return publishes(root, p) }) {
 		return ErrUnauthenticated
 	}
 	return nil
@@ -222,4 +223,10 @@ func TokenOf(r *http.Request) string {
 		return token
 	}
 	return header
+}
+
+// publishes reports whether the public path root covers p. It does not cover the dataset snapshots
+// below it, which listings hide, and which keep files that have been removed.
+func publishes(root, p dfs.Path) bool {
+	return root.Contains(p) && !strings.Contains("/"+root.Relative(p)+"/", "/"+snapshot.DirName+"/")
 }
