@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -186,8 +187,8 @@ func (f *fixture) readWithCLI(root string) outcomes {
 	return f.readLocal(dir)
 }
 
-// expectIndependence checks that running clients outlast the loss of their tokens, and then of all
-// masters for longer than a lease.
+// expectIndependence checks that running clients outlast the loss of their tokens. The Go client
+// and the mounts must then outlast the loss of all masters for longer than a lease.
 func (d *dataset) expectIndependence(readers []treeReader, root string) {
 	readAll := func() {
 		for _, r := range readers {
@@ -200,6 +201,9 @@ func (d *dataset) expectIndependence(readers []treeReader, root string) {
 	readAll()
 
 	d.Log("killing the masters")
+	readers = slices.DeleteFunc(readers, func(r treeReader) bool {
+		return r.name != "Go" && !strings.HasPrefix(r.name, "FUSE")
+	})
 	for _, master := range d.cluster.Nodes("master") {
 		master.Kill()
 	}

@@ -165,12 +165,10 @@ func (r *Resolver) Free(
 
 // readerOf returns a Reader of the snapshot that has the entry s.
 func (r *Resolver) readerOf(ctx context.Context, view *session.View, s *dfs.FileStatus) (*snapshot.Reader, error) {
-	var err error
-	reader := r.usable(view, s.Path)
-	if reader == nil {
-		return r.Open(ctx, view, s.Path)
+	if reader := r.usable(view, s.Path); reader != nil {
+		return reader, nil
 	}
-	return reader, err
+	return r.Open(ctx, view, s.Path)
 }
 
 func pathIn(reader *snapshot.Reader, s *dfs.FileStatus) string {

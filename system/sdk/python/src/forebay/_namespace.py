@@ -1,4 +1,4 @@
-"""Sends the reads in dataset snapshots to a worker, which resolves them without the masters."""
+"""Sends the reads in dataset snapshots to a worker, so that the leader gets no request per file."""
 
 import asyncio
 import random
@@ -14,9 +14,6 @@ from forebay._proto import Message, pb
 
 _ROOT = re.compile(r"(?=(/\.snapshot/[^/]+))")
 _MAX_GRANTS, _MAX_WORKERS, _OPERATIONS_AT_ONCE = 1024, 8, 256
-# How long to wait for a master to confirm a grant: at first, and while the masters stay away.
-_CONFIRM_SECONDS, _OUTAGE_CONFIRM_SECONDS = 3.0, 0.5
-_TOKEN_SECONDS = 3600  # how long a grant is used without a confirmation
 _SYNC_NEVER = -1
 
 Outcome = Message | ForebayError
@@ -25,8 +22,7 @@ Outcome = Message | ForebayError
 @dataclass
 class _Grant:
     message: Message
-    confirmed: float  # when a master last gave it
-    asked: float  # when a master was last asked, even in vain
+    expires: float  # the end of its lease
 
 
 def _request_of(operation: Message) -> Message:
@@ -88,18 +84,10 @@ class Namespace:
     async def _grant(self, root: str) -> Message:
         """Returns the grant for root, or None if the leader gives none."""
         async with self._asking:
-            held, now = self._grants.get(root), time.monotonic()
-            if held is None or now - held.confirmed > _TOKEN_SECONDS:
-                return await self._ask(root)
-            if now - held.asked < held.message.lease_ns / 1e9:
+            held = self._grants.get(root)
+            if held is not None and time.monotonic() < held.expires:
                 return held.message
-
-            timeout = _CONFIRM_SECONDS if held.asked == held.confirmed else _OUTAGE_CONFIRM_SECONDS
-            try:
-                return await asyncio.wait_for(self._ask(root), timeout)
-            except (asyncio.TimeoutError, ConnectionError):
-                held.asked = time.monotonic()
-                return held.message
+            return await self._ask(root)
 
     async def _ask(self, root: str) -> Message:
         request, asked = pb.GetStatus(path=root, sync_override=True, sync_interval=_SYNC_NEVER), time.monotonic()
@@ -110,7 +98,7 @@ class Namespace:
 
         if len(self._grants) >= _MAX_GRANTS:
             del self._grants[next(iter(self._grants))]
-        self._grants[root] = _Grant(result.snapshot_grant, asked, asked)
+        self._grants[root] = _Grant(result.snapshot_grant, asked + result.snapshot_grant.lease_ns / 1e9)
         return result.snapshot_grant
 
     async def _at_leader(self, operations: Sequence[Message]) -> list[Outcome]:

@@ -11,7 +11,6 @@ import io.forebay.proto.Result;
 import io.forebay.proto.SnapshotGrant;
 import io.grpc.StatusRuntimeException;
 import java.io.IOException;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -32,22 +31,14 @@ final class Namespace {
   private static final int MAX_GRANTS = 1024;
   private static final int MAX_WORKERS = 8;
   private static final long SYNC_NEVER = -1;
-  /** How long to wait for a master to confirm a grant. */
-  private static final Duration CONFIRM = Duration.ofSeconds(3);
-  /** Replaces CONFIRM while the masters stay away. */
-  private static final Duration OUTAGE_CONFIRM = Duration.ofMillis(500);
-  /** How long a grant is used without a confirmation. */
-  private static final long TOKEN_NANOS = TimeUnit.HOURS.toNanos(1);
 
   private static final class Grant {
     final SnapshotGrant message;
-    final long confirmed; // when a master gave it
-    long asked; // when a master was last asked, even in vain; guarded by the Grant
+    final long asked; // the start of its lease
 
-    Grant(SnapshotGrant message, long confirmed) {
+    Grant(SnapshotGrant message, long asked) {
       this.message = message;
-      this.confirmed = confirmed;
-      asked = confirmed;
+      this.asked = asked;
     }
   }
 
@@ -120,41 +111,17 @@ final class Namespace {
 
   /** Returns the grant for root, or null if the leader gives none. */
   private SnapshotGrant grant(String root) throws IOException {
-    while (true) {
-      Grant held = grants.get(root);
-      if (held == null || System.nanoTime() - held.confirmed > TOKEN_NANOS) {
-        return ask(root, masters.timeout);
-      }
-      synchronized (held) {
-        if (grants.get(root) == held) { // Otherwise another thread has just asked.
-          return confirm(root, held);
-        }
-      }
-    }
+    Grant held = grants.get(root);
+    boolean leased = held != null && System.nanoTime() - held.asked < held.message.getLeaseNs();
+    return leased ? held.message : ask(root);
   }
 
-  private SnapshotGrant confirm(String root, Grant held) throws IOException {
-    if (System.nanoTime() - held.asked < held.message.getLeaseNs()) {
-      return held.message;
-    }
-
-    try {
-      return ask(root, held.asked == held.confirmed ? CONFIRM : OUTAGE_CONFIRM);
-    } catch (IOException e) {
-      if (!ForebayException.isTransient(e)) {
-        throw e;
-      }
-      held.asked = System.nanoTime();
-      return held.message;
-    }
-  }
-
-  private SnapshotGrant ask(String root, Duration limit) throws IOException {
+  private SnapshotGrant ask(String root) throws IOException {
     GetStatus.Builder get = GetStatus.newBuilder().setPath(root).setSyncOverride(true).setSyncInterval(SYNC_NEVER);
     long asked = System.nanoTime();
     Result result = Result.getDefaultInstance();
     try {
-      result = masters.read(Operation.newBuilder().setGetStatus(get).setNoFollow(true), limit);
+      result = masters.read(Operation.newBuilder().setGetStatus(get).setNoFollow(true));
     } catch (IOException e) {
       if (!ForebayException.leadsNowhere(e) && !ForebayException.is(e, "PERMISSION_DENIED")) {
         throw e;
