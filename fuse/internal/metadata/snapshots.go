@@ -23,7 +23,7 @@ import (
 
 const (
 	forever = 100 * 365 * 24 * time.Hour
-	// maxGrantTimeout is short enough for the client to confirm a grant before its lease ends.
+	// maxGrantTimeout limits how long the kernel relies on a grant that a master may refuse.
 	maxGrantTimeout = time.Second
 	// replyDelay allows for the kernel, which starts a timeout at the reply and rounds it up.
 	replyDelay = 100 * time.Millisecond
