@@ -127,6 +127,9 @@ func TestSnapshotNameIsReused(t *testing.T) {
 	createSnapshot(t, c, "/set", "v1", admin.SnapshotOptions{})
 
 	for _, dir := range dirs {
+		if _, err := dir.ReadFile("a"); err == nil {
+			t.Errorf("a cached file can still be opened in %s", dir.Name())
+		}
 		wantErr(t, "stat in an old directory", errorOf(dir.Stat("new")), syscall.ESTALE)
 	}
 	for i, root := range byName {
@@ -153,7 +156,9 @@ func TestSnapshotObjectIsRestored(t *testing.T) {
 
 	ok(t, os.Rename(under+"/away", under+"/set/dir"))
 	for _, f := range files {
-		testenv.Until(t, "the file is readable", func() bool { return errorOf(f.ReadAt(p, 0)) == nil && string(p) == "old" })
+		testenv.Until(t, "the file is readable", func() bool {
+			return errorOf(f.ReadAt(p, 0)) == nil && string(p) == "old"
+		})
 	}
 }
 

@@ -224,7 +224,7 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 		}
 
 		if snapshot.IsRoot(s) {
-			out.SetEntryTimeout(grantTimeout(c, s))
+			out.SetEntryTimeout(grantTimeout(c, s, maxRootTimeout))
 		} else if fs.Leases.Enabled() && !n.InSnapshot() {
 			timeout := max(fs.TTL, fs.Leases.Timeout(c, n, path, s))
 			out.SetAttrTimeout(timeout)
@@ -253,9 +253,12 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 
 	out.NodeId = n.ID
 	fs.FillAttr(n, s, &out.Attr)
+
 	if n.InSnapshot() {
 		n.NameCached.Store(true)
-		out.SetAttrTimeout(forever)
+		if !fs.expiresWithGrant(s) {
+			out.SetAttrTimeout(forever)
+		}
 		if fs.Inodes.Get(e.Parent).InSnapshot() {
 			out.SetEntryTimeout(forever)
 		}
@@ -323,7 +326,9 @@ func (fs *FS) ReplyAttr(
 	case unlinked:
 		out.Nlink = 0
 	case s.Snapshot != nil && n.ID == inode.RootID:
-		out.SetTimeout(grantTimeout(fs.Callers.Client(caller), s))
+		out.SetTimeout(grantTimeout(fs.Callers.Client(caller), s, maxRootTimeout))
+	case s.Snapshot != nil && fs.expiresWithGrant(s):
+		out.SetTimeout(grantTimeout(fs.Callers.Client(caller), s, snapshot.Lease))
 	case s.Snapshot != nil:
 		out.SetTimeout(forever)
 	case fs.Leases.Enabled():

@@ -23,8 +23,8 @@ import (
 
 const (
 	forever = 100 * 365 * 24 * time.Hour
-	// maxGrantTimeout limits how long the kernel relies on a grant that a master may refuse.
-	maxGrantTimeout = time.Second
+	// maxRootTimeout limits how long the kernel relies on the way into a snapshot.
+	maxRootTimeout = time.Second
 	// replyDelay allows for the kernel, which starts a timeout at the reply and rounds it up.
 	replyDelay = 100 * time.Millisecond
 	// lossMemory is how long reads fail at once after a file's object was found to be gone. The
@@ -47,9 +47,14 @@ func leavesSnapshot(n *inode.Node, s *dfs.FileStatus) bool {
 }
 
 // grantTimeout returns how long the kernel may rely on s, a status in a dataset snapshot.
-func grantTimeout(c *client.Client, s *dfs.FileStatus) time.Duration {
-	return min(max(fuseclient.For(c).GrantRemaining(s)-replyDelay, 0), maxGrantTimeout)
+func grantTimeout(c *client.Client, s *dfs.FileStatus, limit time.Duration) time.Duration {
+	return min(max(fuseclient.For(c).GrantRemaining(s)-replyDelay, 0), limit)
 }
+
+// expiresWithGrant reports whether the attributes of s, a status in a dataset snapshot, must expire
+// for a revocation to take effect. A profile that sees no opens needs that for each directory,
+// because a process may have its working directory there.
+func (fs *FS) expiresWithGrant(s *dfs.FileStatus) bool { return s.IsDir() && !fs.caching.Revalidate }
 
 // StatNode is like fuseclient.Client.StatOrKnown for the path of n, which may be nil.
 func (fs *FS) StatNode(
@@ -57,7 +62,7 @@ func (fs *FS) StatNode(
 ) (*dfs.FileStatus, error) {
 	if n != nil && n.LeadsToSnapshot() {
 		known = n.Directory.Load()
-		if known != nil && known.ID >= snapshot.FirstDerivedID {
+		if known != nil && known.ID >= snapshot.FirstDerivedID && known.Path == path {
 			return fs.statSnapshotsDirectory(ctx, c, n, known)
 		}
 	}
