@@ -329,8 +329,8 @@ func snapshotFigures(r *harness.Result) []plot.Figure {
 	return withData(bars("snapshots", "Dataset snapshots of "+plot.Number(files)+" files",
 		plot.Panel{Title: "Seconds to list the bucket, and to create a snapshot", Bars: []plot.Bar{
 			labeled(r, "S3 direct, listing", "listing", "S3 direct", 0, "wall_s"),
-			labeled(r, "first snapshot", "create", "v1", 0, "wall_s"),
-			labeled(r, "second snapshot", "create", "v2", 0, "wall_s"),
+			labeled(r, "Forebay, first snapshot", "create", "v1", 0, "wall_s"),
+			labeled(r, "Forebay, second snapshot", "create", "v2", 0, "wall_s"),
 		}},
 		plot.Panel{
 			Title: "Cached files per second, through a mount",

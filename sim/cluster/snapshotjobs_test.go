@@ -420,7 +420,8 @@ func TestRestoreWidensNoAccess(t *testing.T) {
 				c.Remove(ctx, "/data/0000", client.RemoveOptions{Recursive: true}))
 		})
 
-		r.finish(r.submitJobAs(c, &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data/.snapshot/v1"}, Target: "/data"}))
+		r.finish(r.submitJobAs(c,
+			&proto.JobSpec{Kind: job.Copy, Paths: []string{"/data/.snapshot/v1"}, Target: "/data"}))
 		r.wantObjects(1, "data/private", "data/shared")
 
 		var got []string

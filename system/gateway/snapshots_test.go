@@ -89,7 +89,8 @@ func (f *fixture) checkSnapshotErrors(root string) {
 	f.fails("AccessDenied", copyObject("restored", *key))
 	f.fails("AccessDenied", errorOf(c.PutObject(f.ctx, &s3.PutObjectInput{Bucket: b, Key: key})))
 	f.fails("AccessDenied", errorOf(c.DeleteObject(f.ctx, &s3.DeleteObjectInput{Bucket: b, Key: key})))
-	f.fails("AccessDenied", errorOf(c.CreateMultipartUpload(f.ctx, &s3.CreateMultipartUploadInput{Bucket: b, Key: key})))
+	f.fails("AccessDenied",
+		errorOf(c.CreateMultipartUpload(f.ctx, &s3.CreateMultipartUploadInput{Bucket: b, Key: key})))
 	f.expect(f.call(f.alice, "DELETE /webhdfs/v1/data/"+*key+"?op=DELETE", nil), 403, "read-only")
 
 	f.fails("NoSuchKey", errorOf(get(f.ctx, c, bucket, root+"missing")))

@@ -63,7 +63,8 @@ func (f *fixture) interfaces() []treeReader {
 		{"REST", f.httpReader(token.Secret, rest, "entries", "files")},
 		{"WebHDFS", f.httpReader(token.Secret, webHDFS, "LISTSTATUS", "OPEN")},
 		{"Python", f.programReader(filepath.Join(f.tools, "snapshots/bin/python"), "testdata/read_tree.py")},
-		{"Java", f.programReader("java", "-cp", filepath.Join(f.tools, "forebay-client.jar"), "testdata/ReadTree.java")},
+		{"Java", f.programReader("java", "-cp", filepath.Join(f.tools, "forebay-client.jar"),
+			"testdata/ReadTree.java")},
 	}
 }
 
@@ -108,7 +109,8 @@ func (f *fixture) s3Reader(c *minio.Client) func(string) outcomes {
 	return func(root string) outcomes {
 		got := outcomes{}
 		bucket, prefix, _ := strings.Cut(root[1:]+"/", "/")
-		for listed := range c.ListObjects(f.Context(), bucket, minio.ListObjectsOptions{Prefix: prefix, Recursive: true}) {
+		options := minio.ListObjectsOptions{Prefix: prefix, Recursive: true}
+		for listed := range c.ListObjects(f.Context(), bucket, options) {
 			f.ok(listed.Err)
 			object, err := c.GetObject(f.Context(), bucket, listed.Key, minio.GetObjectOptions{})
 			f.ok(err)

@@ -115,7 +115,8 @@ func (f *fixture) expectTree(r treeReader, root string, want outcomes) {
 	got := r.read(root)
 	for name, outcome := range want {
 		if len(got) != len(want) || !strings.HasPrefix(got[name], outcome) {
-			f.Errorf("%s finds %d files in %s; for %s it gets %q, want %q", r.name, len(got), root, name, got[name], outcome)
+			f.Errorf("%s finds %d files in %s; for %s it gets %q, want %q",
+				r.name, len(got), root, name, got[name], outcome)
 			return
 		}
 	}
@@ -149,7 +150,7 @@ func TestDatasetSnapshots(t *testing.T) {
 	const root = "/versioned/set/.snapshot/v1"
 	created := f.cli("snapshot", "create", "/versioned/set", "v1", "--mode", "0444")
 	detecting := f.cli("snapshot", "create", "/plain/set", "v1", "--mode", "0444")
-	t.Log(created, detecting, f.cli("snapshot", "create", "/plain/set", "copy", "--mode", "0444", "--copy-to", "/plain"))
+	f.cli("snapshot", "create", "/plain/set", "copy", "--mode", "0444", "--copy-to", "/plain")
 	if strings.Contains(created, "--copy-to") || !strings.Contains(detecting, "--copy-to") {
 		t.Error("only the bucket without versions should get the advice to copy")
 	}

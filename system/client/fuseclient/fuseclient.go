@@ -36,8 +36,8 @@ func (c *Client) LeaseRemaining(path dfs.Path, status *dfs.FileStatus) time.Dura
 	return c.cache.LeaseRemaining(c.view, path, status)
 }
 
-// GrantRemaining returns how long the client would go on returning status, an entry of a dataset
-// snapshot, if the snapshot had been removed.
+// GrantRemaining returns the time left on the grant behind status, an entry of a dataset
+// snapshot, or 0. A master's refusal ends the grant sooner.
 func (c *Client) GrantRemaining(status *dfs.FileStatus) time.Duration {
 	return parts.Of(c.client).Snapshots.Remaining(c.view, status)
 }

@@ -133,7 +133,7 @@ func (c *View) Read(ctx context.Context, operation *pb.Operation, route Route) (
 	return c.ReadAtMaster(ctx, operation, route)
 }
 
-// InSnapshot calls Snapshots.Covers.
+// InSnapshot calls Snapshots.Covers. It asks no master, so it can miss a dataset snapshot.
 func (c *View) InSnapshot(path dfs.Path) bool {
 	return c.Conn.Snapshots != nil && c.Conn.Snapshots.Covers(c, path)
 }

@@ -36,14 +36,15 @@ type grant struct {
 	reader     *snapshot.Reader
 	requested  time.Time
 	used       time.Time
-	unanswered bool // a confirmation has started during the lease
+	unanswered bool // a confirmation started during the lease, and has had no answer
 }
 
 func (g *grant) leaseLeft(now time.Time) time.Duration {
 	return time.Duration(g.reader.Grant.LeaseNs) - now.Sub(g.requested).Abs()
 }
 
-// remaining returns how much longer g may be used, unless a master answers.
+// remaining returns how much longer g may be used, unless a master answers. Its token can expire
+// up to ten minutes earlier, and workers then refuse it.
 func (g *grant) remaining(now time.Time) time.Duration {
 	left := g.leaseLeft(now)
 	if left <= 0 && g.unanswered {
@@ -75,6 +76,11 @@ func (r *Resolver) askMaster(
 	if g == nil {
 		g = &grant{key: key, used: requested}
 		r.conn.Host.Go("confirm-grant", func() { r.maintain(view, g) })
+	}
+
+	overtaken := requested.Before(g.requested) && !r.conn.Host.Now().Before(g.requested)
+	if overtaken { // A later request has been answered, and the clock was not set back.
+		return result, reader, nil
 	}
 
 	g.reader = reader
@@ -169,7 +175,8 @@ func (r *Resolver) maintain(view *session.View, g *grant) {
 }
 
 // nextConfirmation returns the time until g needs a confirmation. If that is not positive, the
-// caller must start one.
+// caller must start one, and g is marked unanswered. wanted is false if g is evicted, expired or
+// idle.
 func (r *Resolver) nextConfirmation(g *grant) (pause time.Duration, wanted bool) {
 	now := r.conn.Host.Now()
 	r.mu.Lock()

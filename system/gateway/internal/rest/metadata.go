@@ -29,7 +29,8 @@ func (s *server) registerMetadata() {
 		"POST", "/snapshots", "create-snapshot", "Start to create a dataset snapshot", users, http.StatusAccepted, nil,
 	}, onPath(createSnapshot))
 	register(s, route{
-		"DELETE", "/snapshots", "remove-snapshot", "Start to remove a dataset snapshot", users, http.StatusAccepted, nil,
+		"DELETE", "/snapshots", "remove-snapshot", "Start to remove a dataset snapshot",
+		users, http.StatusAccepted, nil,
 	}, onPath(removeSnapshot))
 	register(s,
 		route{"POST", "/directories", "mkdir", "Create a directory", users, http.StatusCreated, nil}, onPath(mkdir))

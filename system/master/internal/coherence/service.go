@@ -190,7 +190,7 @@ func (s *Service) Grant(r inodestore.Reader, op *proto.GetStatus, p dfs.Path, n 
 // validity returns the validity of p, or of its children, under the sync interval of its mount.
 func (s *Service) validity(p dfs.Path, children bool) metasync.Validity {
 	mount, _ := s.State.Mounts().Resolve(p)
-	if mount == nil || (!children && !mount.POSIX && s.State.Snapshots().Keeps(p)) {
+	if mount == nil || (!children && !mount.POSIX && s.State.DatasetSnapshots().Keeps(p)) {
 		return metasync.Forever
 	}
 	return s.syncer.Validity(metasync.Query{Path: p, Children: children, Interval: mount.SyncInterval})

@@ -10,7 +10,7 @@ import (
 // checkSnapshotPaths rejects a job that would change a dataset snapshot, or take away a directory
 // on which one depends.
 func (v *Validator) checkSnapshotPaths(op string, spec *proto.JobSpec, roots []*proto.JobRoot) error {
-	table := v.State.Snapshots()
+	table := v.State.DatasetSnapshots()
 	for _, root := range roots {
 		var err error
 		switch p := dfs.Path(root.Path); {
@@ -36,7 +36,7 @@ func (v *Validator) checkSnapshotPaths(op string, spec *proto.JobSpec, roots []*
 // patternInSnapshot reports whether p has a valid pattern below the root of a dataset snapshot.
 // Only the job's tasks can tell whether a file has that literal name.
 func (v *Validator) patternInSnapshot(p dfs.Path) bool {
-	s := v.State.Snapshots().Containing(p)
+	s := v.State.DatasetSnapshots().Containing(p)
 	if s == nil || !job.IsPattern(string(p)) {
 		return false
 	}

@@ -97,7 +97,7 @@ func (v *Validator) directory(
 			return nil, err
 		case to != p:
 			p = to
-		case v.State.Snapshots().IsVirtual(p):
+		case v.State.DatasetSnapshots().IsVirtual(p):
 			return nil, dfs.Errorf(dfs.InvalidArgument, op, text, "it is in a dataset snapshot: name a live directory")
 		case failed != nil:
 			return nil, failed
@@ -123,7 +123,7 @@ func (v *Validator) chooseRemoved(spec *proto.JobSpec, dir dfs.Path, owner *prot
 		return err
 	}
 
-	record := v.State.Snapshots().Get(dir, spec.Snapshot.Name)
+	record := v.State.DatasetSnapshots().Get(dir, spec.Snapshot.Name)
 	if record == nil {
 		return namespace.ErrNoSnapshot(spec.Kind, dir, spec.Snapshot.Name)
 	}
@@ -145,7 +145,7 @@ func (v *Validator) checkNewSnapshot(
 	if err != nil {
 		return err
 	}
-	if v.State.Snapshots().Get(dir.Path, s.Name) != nil {
+	if v.State.DatasetSnapshots().Get(dir.Path, s.Name) != nil {
 		return dfs.Errorf(dfs.AlreadyExists, spec.Kind, string(root),
 			"a dataset snapshot has this name: choose another one, or run 'forebay snapshot rm' first")
 	}
@@ -246,7 +246,7 @@ func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthy
 	defer cancel()
 
 	var removing, sample []*proto.DatasetSnapshot
-	for _, s := range v.State.Snapshots().All() {
+	for _, s := range v.State.DatasetSnapshots().All() {
 		if s.Removing {
 			removing = append(removing, s)
 		} else if slices.Contains(healthyMounts, s.Source.RepositoryMount) {
@@ -261,7 +261,7 @@ func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthy
 
 	_ = repository.ForEach(ctx, v.Host, len(problems), func(i int) error { // A timeout only shrinks the sample.
 		err := v.checkStored(ctx, sample[i])
-		now := v.State.Snapshots().Containing(snapshot.Root(sample[i]))
+		now := v.State.DatasetSnapshots().Containing(snapshot.Root(sample[i]))
 		if repository.IsDamage(err) && now != nil && !now.Removing {
 			problems[i] = fmt.Sprintf("the repository of the dataset snapshot %s is damaged (%v): "+
 				"restore the object, or run 'forebay snapshot rm'", snapshot.Root(now), err)
@@ -297,7 +297,7 @@ func (j *Service) stoppedRemovals(ctx context.Context, removing []*proto.Dataset
 			active, _ := all.List(false, 0, 1, func(one *proto.Job) bool {
 				return one.Spec.GetSnapshot().GetSource().GetId() == s.Source.Id
 			})
-			if len(active) == 0 && j.State.Snapshots().Containing(snapshot.Root(s)).GetRemoving() {
+			if len(active) == 0 && j.State.DatasetSnapshots().Containing(snapshot.Root(s)).GetRemoving() {
 				problems = append(problems, fmt.Sprintf("the removal of a dataset snapshot has stopped: "+
 					"run 'forebay snapshot rm %s %s' again", s.Directory, s.Name))
 			}

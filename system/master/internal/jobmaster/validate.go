@@ -254,7 +254,7 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 	if err := v.Evaluator.CheckOutsideSnapshots(op, target); err != nil {
 		return err
 	}
-	if v.State.Snapshots().Containing(source) != nil { // No copy can overwrite this source.
+	if v.State.DatasetSnapshots().Containing(source) != nil { // No copy can overwrite this source.
 		return v.checkTargetType(ctx, op, source, target, owner, false)
 	}
 	if spec.Kind == job.Copy && target.Contains(source) { // job.Check has taken the source for a snapshot.
@@ -339,7 +339,7 @@ func (v *Validator) CheckPolicy(ctx context.Context, p *proto.Policy, owner *pro
 			"policies do not follow symbolic links: name %s instead of %s", to, root.Path)
 	}
 
-	if v.State.Snapshots().IsVirtual(dfs.Path(root.Path)) {
+	if v.State.DatasetSnapshots().IsVirtual(dfs.Path(root.Path)) {
 		return dfs.Errorf(dfs.InvalidArgument, "add policy", p.Name,
 			"policies do not apply to dataset snapshots: use 'forebay fs pin' and 'forebay fs load'")
 	}

@@ -114,7 +114,7 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 			dirs: map[dfs.InodeID]*cachedUsage{}, written: map[cachelease.Dentry]*inodestore.Inode{},
 		},
 		queueStarts: map[inodestore.Table][]byte{inodestore.TableTTL: {}, inodestore.TablePurgeQueue: {}},
-		snapshots:   m.Snapshots(), lastGrants: map[uint64]time.Time{},
+		snapshots:   m.DatasetSnapshots(), lastGrants: map[uint64]time.Time{},
 	}
 
 	e.stalePins.Store(true)

@@ -52,7 +52,7 @@ func pinKeys(tree treeID, f dfs.FileVersion) (byFile, byTree []byte) {
 // PinnedBySnapshot reports whether a dataset snapshot pins f, apart from the one with the ID
 // except. The version 0 stands for any. Like ListedAmong, it does not block Apply.
 func (m *StateMachine) PinnedBySnapshot(f dfs.FileVersion, except uint64) (pinned bool, err error) {
-	trees := m.Snapshots().pinnedTrees
+	trees := m.DatasetSnapshots().pinnedTrees
 	if len(trees) == 0 {
 		return false, nil
 	}
@@ -208,7 +208,7 @@ func (e *Evaluator) purgePinsFrom(
 	if err != nil || len(files) == 0 {
 		return nil, err
 	}
-	if e.m.Snapshots().pinnedTrees[tree] != 0 {
+	if e.m.DatasetSnapshots().pinnedTrees[tree] != 0 {
 		return idKey(uint64(tree) + 1), nil
 	}
 

@@ -317,7 +317,7 @@ func (t *txn) forgetSnapshot(s *proto.DatasetSnapshot) error {
 
 // SnapshotProblems describes up to limit known entries that dataset snapshots hide.
 func (m *StateMachine) SnapshotProblems(limit int) (problems []string) {
-	for _, s := range m.Snapshots().All() {
+	for _, s := range m.DatasetSnapshots().All() {
 		if hidden, _ := hiddenBy(m.store, s); hidden != "" && len(problems) < limit {
 			problems = append(problems, fmt.Sprintf("a dataset snapshot hides the under store's %s: "+
 				"rename that in the store, or run 'forebay snapshot rm %s %s'", hidden, s.Directory, s.Name))

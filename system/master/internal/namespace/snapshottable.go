@@ -104,8 +104,8 @@ func (t *SnapshotTable) after(e *effect) *SnapshotTable {
 	return next
 }
 
-// reloadSnapshots publishes the records in the store. The caller holds m.mu for writing.
-func (m *StateMachine) reloadSnapshots() error {
+// reloadDatasetSnapshots publishes the records in the store. The caller holds m.mu for writing.
+func (m *StateMachine) reloadDatasetSnapshots() error {
 	table := &SnapshotTable{pinnedTrees: map[treeID]uint64{}}
 	var fault error
 	err := m.store.Records(inodestore.TableSnapshot, nil, nil, func(_, value []byte) bool {
@@ -118,8 +118,8 @@ func (m *StateMachine) reloadSnapshots() error {
 	return cmp.Or(err, fault)
 }
 
-// Snapshots returns the applied dataset snapshots. It takes no lock.
-func (m *StateMachine) Snapshots() *SnapshotTable { return m.snapshots.Load() }
+// DatasetSnapshots returns the applied dataset snapshots. It takes no lock.
+func (m *StateMachine) DatasetSnapshots() *SnapshotTable { return m.snapshots.Load() }
 
 // All returns all snapshots.
 func (t *SnapshotTable) All() []*proto.DatasetSnapshot { return t.byDirectory.records }

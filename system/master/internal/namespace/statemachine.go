@@ -100,7 +100,7 @@ func (m *StateMachine) reload() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(m.reloadSecurity(), m.reloadMounts(), m.reloadSnapshots())
+	return errors.Join(m.reloadSecurity(), m.reloadMounts(), m.reloadDatasetSnapshots())
 }
 
 // reloadMounts rebuilds the mount table and publishes it atomically.
@@ -334,7 +334,7 @@ func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mount
 			m.observeSession(b, e)
 		}
 		if e.table == inodestore.TableSnapshot {
-			m.snapshots.Store(m.Snapshots().after(e))
+			m.snapshots.Store(m.DatasetSnapshots().after(e))
 		}
 	}
 	return mountsChanged

@@ -76,7 +76,7 @@ func (r Resolution) Equal(other Resolution) bool {
 // on the way, which must stay within its scope. It fails only if it cannot follow a link, and
 // leaves all other errors to the lookup of the result. Call it inside View.
 func (m *StateMachine) ResolveSymlinks(r inodestore.Reader, req *Request, q PathQuery) (Resolution, error) {
-	return resolveSymlinks(r, m.Snapshots(), req, q)
+	return resolveSymlinks(r, m.DatasetSnapshots(), req, q)
 }
 
 func resolveSymlinks(t tree, snapshots *SnapshotTable, r *Request, q PathQuery) (Resolution, error) {

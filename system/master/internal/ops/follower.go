@@ -150,7 +150,7 @@ func (f *Follower) queryOf(op *proto.Operation) (_ metasync.Query, needed bool) 
 	}
 
 	p, err := dfs.ParsePath(path)
-	if err != nil || f.state.Snapshots().IsVirtual(p) {
+	if err != nil || f.state.DatasetSnapshots().IsVirtual(p) {
 		return metasync.Query{}, false
 	}
 

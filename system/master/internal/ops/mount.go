@@ -229,7 +229,8 @@ func unmount(
 	}
 
 	// Check first, so that a refused unmount makes no other operation fail.
-	err := cmp.Or(c.State.Snapshots().CheckMovable("unmount", p), checkNoRenames(c, p), checkNothingLost(ctx, c, p, op))
+	err := cmp.Or(c.State.DatasetSnapshots().CheckMovable("unmount", p), checkNoRenames(c, p),
+		checkNothingLost(ctx, c, p, op))
 	if err != nil {
 		return nil, err
 	}

@@ -31,7 +31,7 @@ const (
 
 // serve runs the handler of the read op, unless its path is virtual.
 func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
-	table := v.state.Snapshots()
+	table := v.state.DatasetSnapshots()
 	text := cmp.Or(snapshot.PathOf(op), op.GetListLocks().GetPath())
 	if !table.MayConcern(text) || op.GetGetStatus().GetInode() != 0 {
 		return s.read(v, op)
@@ -122,7 +122,7 @@ func (v *view) virtualStatus(dir *inodestore.Inode, p dfs.Path) (*proto.FileStat
 		Completed: true, Persist: proto.PersistState_PERSIST_STATE_PERSISTED,
 		Unreadable: !namespace.MayRead(v.req, dir) || !v.inScope(p),
 	}
-	for _, s := range v.state.Snapshots().Of(p.Parent()) {
+	for _, s := range v.state.DatasetSnapshots().Of(p.Parent()) {
 		status.ModTime = max(status.ModTime, s.Created)
 	}
 
@@ -152,7 +152,7 @@ func (v *view) virtualUsage(status *proto.FileStatus) (*proto.Result, error) {
 	}
 
 	u.Inode = status.Id
-	for _, s := range v.state.Snapshots().Of(p.Parent()) {
+	for _, s := range v.state.DatasetSnapshots().Of(p.Parent()) {
 		if !s.Removing && namespace.CheckSnapshotReader(v.req, s) == nil {
 			u.Files += s.Source.Root.Files
 			u.Directories += s.Source.Root.Directories + 1
@@ -175,7 +175,7 @@ func (v *view) listVirtualDirectory(op *proto.ListStatus, status *proto.FileStat
 		res = &proto.Result{}
 	}
 
-	table := v.state.Snapshots()
+	table := v.state.DatasetSnapshots()
 	res.Status = status
 	res.Entries = slices.DeleteFunc(slices.Clone(res.Entries), func(e *proto.FileStatus) bool {
 		return table.Containing(dfs.Path(e.Path)) != nil
@@ -224,7 +224,7 @@ func listSnapshots(v *view, op *proto.ListSnapshots) (*proto.Result, error) {
 		return v.readSnapshotPage(p, op)
 	}
 
-	s := v.state.Snapshots().Get(p, op.Name)
+	s := v.state.DatasetSnapshots().Get(p, op.Name)
 	if s == nil {
 		return nil, namespace.ErrNoSnapshot(opOpenSnapshot, p, op.Name)
 	}
@@ -243,7 +243,7 @@ func (v *view) readSnapshotPage(p dfs.Path, op *proto.ListSnapshots) (_ *proto.R
 	res := &proto.Result{}
 	bytes := 0
 	listable := map[dfs.Path]bool{p: true}
-	for _, s := range v.state.Snapshots().List(p, op.Recursive, after) {
+	for _, s := range v.state.DatasetSnapshots().List(p, op.Recursive, after) {
 		if n := len(res.Snapshots); n == snapshotPage || bytes >= rpc.MaxListBytes {
 			res.NextToken = string(snapshot.Root(res.Snapshots[n-1]))
 			break

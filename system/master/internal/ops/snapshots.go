@@ -69,9 +69,9 @@ func (x *Executor) recordOf(r namespace.Request, op *proto.Operation) []*proto.D
 	var s *proto.DatasetSnapshot
 	switch m := specOf(op).message(op).(type) {
 	case *proto.AddSnapshot:
-		s = x.State.Snapshots().Get(dfs.Path(m.Snapshot.GetDirectory()), m.Snapshot.GetName())
+		s = x.State.DatasetSnapshots().Get(dfs.Path(m.Snapshot.GetDirectory()), m.Snapshot.GetName())
 	case *proto.RemoveSnapshot:
-		s = x.State.Snapshots().Get(dfs.Path(cleaned(m.Path)), m.Name)
+		s = x.State.DatasetSnapshots().Get(dfs.Path(cleaned(m.Path)), m.Name)
 	case *proto.SetSnapshotAccess:
 		list := &proto.ListSnapshots{Path: m.Path, Name: m.Name}
 		return x.readNow(r, &proto.Operation{Kind: &proto.Operation_ListSnapshots{ListSnapshots: list}}).Snapshots
@@ -95,7 +95,7 @@ func (x *Executor) readNow(r namespace.Request, op *proto.Operation) (res *proto
 // nearSnapshot reports whether the mutation op must pass runInSnapshot. A write that is already
 // open is checked when it takes its path.
 func (x *Executor) nearSnapshot(s *spec, op *proto.Operation) bool {
-	table := x.State.Snapshots()
+	table := x.State.DatasetSnapshots()
 	return len(table.All()) > 0 && op.GetCompleteFile() == nil &&
 		(table.MayConcern(s.path(op)) || table.MayConcern(s.entry(op)))
 }
@@ -111,7 +111,7 @@ func (c *call) runInSnapshot(
 			return nil, err
 		}
 
-		virtual := c.State.Snapshots().IsVirtual(p)
+		virtual := c.State.DatasetSnapshots().IsVirtual(p)
 		if virtual {
 			err = c.checkReaches(r, p)
 		} else {
@@ -136,7 +136,7 @@ func (c *call) runInSnapshot(
 // checkReaches checks that r may search the real directories above the virtual path p.
 func (c *call) checkReaches(r namespace.Request, p dfs.Path) error {
 	dir := p.Parent()
-	if s := c.State.Snapshots().Containing(p); s != nil {
+	if s := c.State.DatasetSnapshots().Containing(p); s != nil {
 		dir = dfs.Path(s.Directory)
 	}
 
@@ -150,7 +150,7 @@ func (c *call) checkReaches(r namespace.Request, p dfs.Path) error {
 func (c *call) loadRealDirectories(ctx context.Context, p dfs.Path) error {
 	for root := range snapshot.PossibleRoots(p) {
 		dir := root.Parent()
-		if n, _, _, _ := c.State.Peek(dir); n == nil && c.State.Snapshots().IsVirtualDirectory(dir) {
+		if n, _, _, _ := c.State.Peek(dir); n == nil && c.State.DatasetSnapshots().IsVirtualDirectory(dir) {
 			if err := c.Stores.Syncer.ConfirmNow(ctx, dir); err != nil {
 				return err
 			}

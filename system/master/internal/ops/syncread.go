@@ -119,7 +119,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	case interval == 0 && n.Writing && n.Version == 0: // Another program may be faster than the first write.
 	case n.Persist != dfs.Persisted || (rel == "" && !mount.POSIX):
 		return
-	case n.IsDir() && !mount.POSIX && !f.override && v.state.Snapshots().Keeps(p):
+	case n.IsDir() && !mount.POSIX && !f.override && v.state.DatasetSnapshots().Keeps(p):
 		return
 	}
 

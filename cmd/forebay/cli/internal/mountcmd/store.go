@@ -116,7 +116,8 @@ func (s *storeFlags) checkSnapshot(cmd *cobra.Command, hasStore bool) error {
 	case !cmd.Flags().Changed("snapshot") && s.manifestFrom == "":
 		return nil
 	case !hasStore:
-		return dfs.Errorf(dfs.InvalidArgument, op, flag, "it needs a STORE: in a cluster, use --root DIR/.snapshot/NAME")
+		return dfs.Errorf(dfs.InvalidArgument, op, flag,
+			"it needs a STORE: in a cluster, use --root DIR/.snapshot/NAME")
 	case s.snapshot == "":
 		return dfs.Errorf(dfs.InvalidArgument, op, flag, "want the name or the digest of a dataset snapshot")
 	}

@@ -33,7 +33,7 @@ func Command(con *console.Console, dialer *connection.Dialer, h host.Host) *cobr
 		Use: "snapshot", Short: "Create and manage fixed versions of datasets",
 		Long: `Manage dataset snapshots. A dataset snapshot is a fixed, read-only version of a directory tree, which
 every interface can read at DIR/.snapshot/NAME. A read there returns the original bytes or an error,
-however the tree changes, and needs no master.
+however the tree changes.
 
 A snapshot's manifest lists its files. It is kept in a repository, the hidden directory
 .forebay-snapshots in an under store, from which other clusters can import it.`,

@@ -64,7 +64,8 @@ func findSnapshot(ctx context.Context, h host.Host, cfg Config, data *drivers.Us
 	s.record, err = find(ctx, &repository.Repository{Host: h, Store: store, Dir: ufs.SnapshotRepository}, cfg.Snapshot)
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = dfs.Errorf(dfs.NotFound, opFind, cfg.Snapshot, "%s/%s does not have it: STORE must be the snapshot's "+
-			"own directory, and --manifest-from the one that got its manifest", s.repository.URI, ufs.SnapshotRepository)
+			"own directory, and --manifest-from the one that got its manifest",
+			s.repository.URI, ufs.SnapshotRepository)
 	}
 	return s, err
 }
@@ -105,7 +106,8 @@ func findByName(ctx context.Context, repo *repository.Repository, name string) (
 			return nil, dfs.Errorf(dfs.Corrupted, opFind, name, "%s", s.Damage)
 		}
 		if !bytes.Equal(digestOf(s.Snapshot), digestOf(first)) {
-			return nil, dfs.Errorf(dfs.Conflict, opFind, name, "several have this name: give a digest, such as %s or %s",
+			return nil, dfs.Errorf(dfs.Conflict, opFind, name,
+				"several have this name: give a digest, such as %s or %s",
 				repository.DigestText(digestOf(first)), repository.DigestText(digestOf(s.Snapshot)))
 		}
 	}
