@@ -236,14 +236,17 @@ func TestGrantsNeedNoStore(t *testing.T) {
 	read(b.client)
 	requests := b.c.Store.CountBelow("d")
 
-	for _, c := range []*client.Client{b.client, b.client.WithConsistency(client.Followers)} {
+	// Another identity has a grant of its own.
+	other := b.client.As(dfs.Identity{User: "root", Groups: []string{"other"}})
+	for _, c := range []*client.Client{b.client, other.WithConsistency(client.Followers)} {
 		for range 10 {
 			b.advance(2 * snapshot.Lease)
 			read(c)
 		}
 	}
 
-	if *requests != 0 || b.followerReads() != 20 {
+	const stats, grants = 10, 1 + 180/7 // A grant is confirmed every 7 s.
+	if *requests != 0 || b.followerReads() != stats+grants {
 		t.Errorf("%d requests to the store, and %d to followers", *requests, b.followerReads())
 	}
 

@@ -188,6 +188,9 @@ func TestAllScenariosRun(t *testing.T) {
 			s.Rate = min(4, 1000*s.Rate) // The top-level rate must stay 0 in a scenario with groups.
 			for i := range s.Groups {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
+				for name := range s.Groups[i].Mix { // A group of one client might never draw a rare operation.
+					s.Groups[i].Mix[name] = 1
+				}
 			}
 
 			r := mustRun(t, s, 1)

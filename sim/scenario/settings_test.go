@@ -28,11 +28,20 @@ func TestSettingsTakeEffect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := Run(t.Context(), s, Options{Seed: 1})
-		if err != nil || r.ViolationCount > 0 {
-			t.Fatalf("%s: %v, %v", args, err, r.Violations)
+
+		const seeds = 3 // The hit ratio of one seed varies by as much as a policy changes it.
+		means := map[string]float64{}
+		for seed := range uint64(seeds) {
+			r, err := Run(t.Context(), s, Options{Seed: 1 + seed})
+			if err != nil || r.ViolationCount > 0 {
+				t.Fatalf("%s: %v, %v", args, err, r.Violations)
+			}
+
+			for metric, value := range r.Phases[1].Metrics {
+				means[metric] += value / seeds
+			}
 		}
-		return r.Phases[1].Metrics
+		return means
 	}
 
 	base := measure("")

@@ -100,6 +100,13 @@ func fill(t *testing.T, f reflect.Value, name string) {
 		f.SetBool(true)
 	case f.Type() == reflect.TypeFor[time.Time]():
 		f.Set(reflect.ValueOf(time.Unix(7, 8).UTC()))
+	case f.Kind() == reflect.Pointer:
+		f.Set(reflect.New(f.Type().Elem()))
+		fill(t, f.Elem(), name)
+	case f.Kind() == reflect.Struct:
+		for field, value := range f.Fields() {
+			fill(t, value, name+"."+field.Name)
+		}
 	case f.CanInt():
 		f.SetInt(1)
 	case f.CanUint():
