@@ -128,13 +128,16 @@ func (d *dataset) expectCold(r treeReader, root string) {
 	_, err := d.root.Free(d.Context(), root, true, true)
 	d.ok(err)
 
+	began := time.Now()
 	fetched, requests := d.counter("worker", "worker_fetched_bytes"), d.counter("master", "master_requests")
 	d.expectTree(r, root, d.original)
 	fetched = d.counter("worker", "worker_fetched_bytes") - fetched
 	requests = d.counter("master", "master_requests") - requests
 
 	d.Logf("%-20s %s: %.0f bytes from the store, %.0f requests to the masters", r.name, root, fetched, requests)
-	if fetched < d.bytes || requests >= datasetFiles/2 {
+
+	const backgroundPerSecond = 3 // All the other clients keep confirming their grants.
+	if fetched < d.bytes || requests >= datasetFiles/2+backgroundPerSecond*time.Since(began).Seconds() {
 		d.Errorf("%s has read cached data, or asked the masters too often", r.name)
 	}
 }
