@@ -549,7 +549,7 @@ func TestMountStoredSnapshot(t *testing.T) {
 	m := newMachine(t, ordinaryUser).with(b.variables()...)
 	m.ok("mkdir live mnt; forebay mount s3://data live --background --cache-dir cache")
 
-	const master = ` -m $(grep -oh '127[0-9.:]*' cache/*/mount.json)`
+	const master = ` -m $(grep -oh '127[.][0-9.]*:[0-9]*' cache/*/mount.json)`
 	created := m.ok("forebay snapshot create /set v1 --copy-to /kept" + master)
 	digest := regexp.MustCompile(`sha256:\w{64}`).FindString(created)
 	b.put("set/a", "second")
