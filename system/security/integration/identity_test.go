@@ -238,7 +238,13 @@ func (f *fixture) borrowFromScope(h, other host.Host) {
 func (f *fixture) tryEverythingOutside(h host.Host) {
 	master := f.dial(h, f.masters[0])
 	pathless := strings.Fields("open_session keep_alive list_workers note_access list_quotas renew_tokens " +
-		"route_read route_write abandon_file")
+		"route_read route_write abandon_file locate_files")
+
+	f.mustRun("fs", "chmod", "777", "/out")
+	f.mustRun("snapshot", "create", "/out", "v1", "--mode", "444")
+	id := f.status(f.root, "/out/.snapshot/v1").Snapshot.ID
+	outside := &pb.SnapshotFiles{Directory: "/out", Name: "v1", Id: id}
+
 	kinds := new(pb.Operation).ProtoReflect().Descriptor().Oneofs().ByName("kind").Fields()
 	for i := range kinds.Len() {
 		op := &pb.Operation{}
@@ -246,13 +252,18 @@ func (f *fixture) tryEverythingOutside(h host.Host) {
 		if path := m.Descriptor().Fields().ByName("path"); path != nil {
 			m.Set(path, protoreflect.ValueOfString("/inner"))
 		}
+		if in := m.Descriptor().Fields().ByName("in"); in != nil {
+			m.Set(in, protoreflect.ValueOfMessage(outside.ProtoReflect()))
+		}
+
 		if name := string(kinds.Get(i).Name()); !slices.Contains(pathless, name) {
 			f.fails(name, dfs.PermissionDenied, failure(f.execute(master, &pb.OperationBatch{}, op)))
 		}
 	}
 
 	for method := range allMethods {
-		forFiles := slices.Contains([]string{"Metadata", "Callbacks", "Data"}, string(method.Parent().Name()))
+		forFiles := slices.Contains([]string{"Metadata", "Callbacks", "Data", "DatasetSnapshots"},
+			string(method.Parent().Name()))
 		if !forFiles && method.Name() != "WhoAmI" {
 			f.fails(string(method.FullName()), dfs.PermissionDenied, f.send(master, method, raw(nil)))
 		}
