@@ -60,7 +60,7 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 		tiers[i] = Tier{CapacityBytes: w.CapacityBytes}
 		workers[i] = Worker{
 			ID: dfs.WorkerID(w.Id), Address: w.Address, Live: true, Tiers: tiers[i : i+1],
-			Decommissioning: w.Decommissioning,
+			Decommissioning: w.Decommissioning, Machine: w.Machine, Zone: w.Zone,
 		}
 	}
 

@@ -17,6 +17,8 @@ import (
 type Worker struct {
 	ID              dfs.WorkerID
 	Address         string
+	Machine         string // shared with the clients that reach it without a network
+	Zone            string // may be empty
 	Live            bool
 	Registered      bool // the master has received its full block report
 	LastHeartbeat   time.Time

@@ -1281,6 +1281,8 @@ type WorkerInfo struct {
 	Started         int64                  `protobuf:"varint,8,opt,name=started,proto3" json:"started,omitempty"`
 	Version         string                 `protobuf:"bytes,9,opt,name=version,proto3" json:"version,omitempty"`
 	Decommissioning bool                   `protobuf:"varint,10,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`
+	Machine         string                 `protobuf:"bytes,11,opt,name=machine,proto3" json:"machine,omitempty"` // shared with the clients that reach the worker without a network
+	Zone            string                 `protobuf:"bytes,12,opt,name=zone,proto3" json:"zone,omitempty"`       // may be empty
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1383,6 +1385,20 @@ func (x *WorkerInfo) GetDecommissioning() bool {
 		return x.Decommissioning
 	}
 	return false
+}
+
+func (x *WorkerInfo) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 type TierInfo struct {
@@ -1959,7 +1975,7 @@ const file_common_proto_rawDesc = "" +
 	"\rsync_interval\x18\a \x01(\x03R\fsyncInterval\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x02\n" +
 	"\n" +
 	"WorkerInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -1974,7 +1990,9 @@ const file_common_proto_rawDesc = "" +
 	"\astarted\x18\b \x01(\x03R\astarted\x12\x18\n" +
 	"\aversion\x18\t \x01(\tR\aversion\x12(\n" +
 	"\x0fdecommissioning\x18\n" +
-	" \x01(\bR\x0fdecommissioning\"|\n" +
+	" \x01(\bR\x0fdecommissioning\x12\x18\n" +
+	"\amachine\x18\v \x01(\tR\amachine\x12\x12\n" +
+	"\x04zone\x18\f \x01(\tR\x04zone\"|\n" +
 	"\bTierInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
 	"\x0ecapacity_bytes\x18\x02 \x01(\x03R\rcapacityBytes\x12\x1d\n" +

@@ -774,7 +774,12 @@ type ReadRequest struct {
 	ExtraRanges []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
 	// The client does not expect to read the data around the ranges. On a miss, the worker may then
 	// fetch only the ranges, instead of the pages that contain them.
-	Sparse        bool `protobuf:"varint,7,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	Sparse bool `protobuf:"varint,7,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	// If set, the worker may send the reader to a relay. See ReadResponse.relay.
+	Reader *Reader `protobuf:"bytes,8,opt,name=reader,proto3" json:"reader,omitempty"`
+	// The client was sent to this worker as a relay. A miss is fetched from the block's broadcast
+	// tree, and cached as an extra copy.
+	Relayed       bool `protobuf:"varint,9,opt,name=relayed,proto3" json:"relayed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -858,6 +863,20 @@ func (x *ReadRequest) GetSparse() bool {
 	return false
 }
 
+func (x *ReadRequest) GetReader() *Reader {
+	if x != nil {
+		return x.Reader
+	}
+	return nil
+}
+
+func (x *ReadRequest) GetRelayed() bool {
+	if x != nil {
+		return x.Relayed
+	}
+	return false
+}
+
 type Range struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
@@ -910,21 +929,157 @@ func (x *Range) GetLength() int64 {
 	return 0
 }
 
+// Reader describes a client, so that a worker can tell how many want the same data, and can choose
+// a relay near each. None of it is authenticated.
+type Reader struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // random, and not 0
+	Machine       string                 `protobuf:"bytes,2,opt,name=machine,proto3" json:"machine,omitempty"`
+	Zone          string                 `protobuf:"bytes,3,opt,name=zone,proto3" json:"zone,omitempty"`
+	FailedRelays  []string               `protobuf:"bytes,4,rep,name=failed_relays,json=failedRelays,proto3" json:"failed_relays,omitempty"` // the addresses of at most 8 relays that have failed recently
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Reader) Reset() {
+	*x = Reader{}
+	mi := &file_data_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Reader) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Reader) ProtoMessage() {}
+
+func (x *Reader) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Reader.ProtoReflect.Descriptor instead.
+func (*Reader) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Reader) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Reader) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *Reader) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+func (x *Reader) GetFailedRelays() []string {
+	if x != nil {
+		return x.FailedRelays
+	}
+	return nil
+}
+
+// Relay is a worker that serves a block on behalf of the worker that ranks first for it.
+type Relay struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	Local         bool                   `protobuf:"varint,3,opt,name=local,proto3" json:"local,omitempty"` // it is on the reader's machine, and should serve the file's other blocks too
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Relay) Reset() {
+	*x = Relay{}
+	mi := &file_data_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Relay) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Relay) ProtoMessage() {}
+
+func (x *Relay) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Relay.ProtoReflect.Descriptor instead.
+func (*Relay) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *Relay) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Relay) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Relay) GetLocal() bool {
+	if x != nil {
+		return x.Local
+	}
+	return false
+}
+
 // ReadResponse is one chunk. data must be the last field so that the codec can send it without
 // copying.
 type ReadResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Offset        int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
-	Cached        bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // the chunk came from the cache, not from the under store
-	Crc32C        uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
-	Data          []byte                 `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Offset int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	Cached bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // the chunk came from the cache, not from the under store
+	Crc32C uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
+	// The block at offset is in demand, and the client should read it from this relay during the next
+	// 30 s. If data is empty, the stream ends here, and the client asks the relay for the rest. If the
+	// relay fails in any way, the client returns and lists it in Reader.failed_relays. After three
+	// failures in one read, it omits ReadRequest.reader.
+	Relay         *Relay `protobuf:"bytes,4,opt,name=relay,proto3" json:"relay,omitempty"`
+	Data          []byte `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadResponse) Reset() {
 	*x = ReadResponse{}
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -936,7 +1091,7 @@ func (x *ReadResponse) String() string {
 func (*ReadResponse) ProtoMessage() {}
 
 func (x *ReadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[12]
+	mi := &file_data_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -949,7 +1104,7 @@ func (x *ReadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadResponse.ProtoReflect.Descriptor instead.
 func (*ReadResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{12}
+	return file_data_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadResponse) GetOffset() int64 {
@@ -973,9 +1128,207 @@ func (x *ReadResponse) GetCrc32C() uint32 {
 	return 0
 }
 
+func (x *ReadResponse) GetRelay() *Relay {
+	if x != nil {
+		return x.Relay
+	}
+	return nil
+}
+
 func (x *ReadResponse) GetData() []byte {
 	if x != nil {
 		return x.Data
+	}
+	return nil
+}
+
+type ReadForPeerRequest struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	File       *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"` // needs no token
+	Offset     int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	Length     int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	CachedOnly bool                   `protobuf:"varint,4,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // fail with NotFound on a miss
+	// The addresses of the called worker's ancestors in the broadcast tree, its parent first. It
+	// fetches a miss from them, or from the under store if there are none. The list gets shorter with
+	// each hop, which rules out cycles.
+	Ancestors     []string `protobuf:"bytes,5,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReadForPeerRequest) Reset() {
+	*x = ReadForPeerRequest{}
+	mi := &file_data_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReadForPeerRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReadForPeerRequest) ProtoMessage() {}
+
+func (x *ReadForPeerRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReadForPeerRequest.ProtoReflect.Descriptor instead.
+func (*ReadForPeerRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ReadForPeerRequest) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *ReadForPeerRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *ReadForPeerRequest) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *ReadForPeerRequest) GetCachedOnly() bool {
+	if x != nil {
+		return x.CachedOnly
+	}
+	return false
+}
+
+func (x *ReadForPeerRequest) GetAncestors() []string {
+	if x != nil {
+		return x.Ancestors
+	}
+	return nil
+}
+
+type JoinBroadcastRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`       // needs no token
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`  // of the first page that the caller needs
+	Address       string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"` // the caller's
+	Zone          string                 `protobuf:"bytes,4,opt,name=zone,proto3" json:"zone,omitempty"`       // likewise
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JoinBroadcastRequest) Reset() {
+	*x = JoinBroadcastRequest{}
+	mi := &file_data_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JoinBroadcastRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JoinBroadcastRequest) ProtoMessage() {}
+
+func (x *JoinBroadcastRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JoinBroadcastRequest.ProtoReflect.Descriptor instead.
+func (*JoinBroadcastRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *JoinBroadcastRequest) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *JoinBroadcastRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *JoinBroadcastRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *JoinBroadcastRequest) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
+}
+
+type JoinBroadcastResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ancestors     []string               `protobuf:"bytes,1,rep,name=ancestors,proto3" json:"ancestors,omitempty"` // the caller's parent first, and the root last
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JoinBroadcastResponse) Reset() {
+	*x = JoinBroadcastResponse{}
+	mi := &file_data_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JoinBroadcastResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JoinBroadcastResponse) ProtoMessage() {}
+
+func (x *JoinBroadcastResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JoinBroadcastResponse.ProtoReflect.Descriptor instead.
+func (*JoinBroadcastResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *JoinBroadcastResponse) GetAncestors() []string {
+	if x != nil {
+		return x.Ancestors
 	}
 	return nil
 }
@@ -985,13 +1338,14 @@ type ReadFilesRequest struct {
 	Files         []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256, with 8 MiB in all
 	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	CachedOnly    bool                   `protobuf:"varint,3,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // a file that is not cached fails with NotFound, and does not count as read
+	Reader        *Reader                `protobuf:"bytes,4,opt,name=reader,proto3" json:"reader,omitempty"`                            // as in ReadRequest
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadFilesRequest) Reset() {
 	*x = ReadFilesRequest{}
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1003,7 +1357,7 @@ func (x *ReadFilesRequest) String() string {
 func (*ReadFilesRequest) ProtoMessage() {}
 
 func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[13]
+	mi := &file_data_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1016,7 +1370,7 @@ func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesRequest.ProtoReflect.Descriptor instead.
 func (*ReadFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{13}
+	return file_data_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReadFilesRequest) GetFiles() []*FileRef {
@@ -1040,6 +1394,13 @@ func (x *ReadFilesRequest) GetCachedOnly() bool {
 	return false
 }
 
+func (x *ReadFilesRequest) GetReader() *Reader {
+	if x != nil {
+		return x.Reader
+	}
+	return nil
+}
+
 type ReadFilesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileData            `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // in request order
@@ -1049,7 +1410,7 @@ type ReadFilesResponse struct {
 
 func (x *ReadFilesResponse) Reset() {
 	*x = ReadFilesResponse{}
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1061,7 +1422,7 @@ func (x *ReadFilesResponse) String() string {
 func (*ReadFilesResponse) ProtoMessage() {}
 
 func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[14]
+	mi := &file_data_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1074,7 +1435,7 @@ func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesResponse.ProtoReflect.Descriptor instead.
 func (*ReadFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{14}
+	return file_data_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReadFilesResponse) GetFiles() []*FileData {
@@ -1090,13 +1451,14 @@ type FileData struct {
 	Cached        bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // all of the data came from the cache
 	Crc32C        uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
 	Data          []byte                 `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	Relay         *Relay                 `protobuf:"bytes,5,opt,name=relay,proto3" json:"relay,omitempty"` // where to read the file next time; see ReadResponse.relay
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FileData) Reset() {
 	*x = FileData{}
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1108,7 +1470,7 @@ func (x *FileData) String() string {
 func (*FileData) ProtoMessage() {}
 
 func (x *FileData) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[15]
+	mi := &file_data_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1121,7 +1483,7 @@ func (x *FileData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileData.ProtoReflect.Descriptor instead.
 func (*FileData) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{15}
+	return file_data_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FileData) GetError() *Error {
@@ -1152,6 +1514,13 @@ func (x *FileData) GetData() []byte {
 	return nil
 }
 
+func (x *FileData) GetRelay() *Relay {
+	if x != nil {
+		return x.Relay
+	}
+	return nil
+}
+
 // WriteRequest is one message of a Write stream. The first carries the header, and the others carry
 // chunks in ascending order of offset.
 type WriteRequest struct {
@@ -1172,7 +1541,7 @@ type WriteRequest struct {
 
 func (x *WriteRequest) Reset() {
 	*x = WriteRequest{}
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1184,7 +1553,7 @@ func (x *WriteRequest) String() string {
 func (*WriteRequest) ProtoMessage() {}
 
 func (x *WriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[16]
+	mi := &file_data_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1197,7 +1566,7 @@ func (x *WriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
 func (*WriteRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{16}
+	return file_data_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WriteRequest) GetHeader() *WriteHeader {
@@ -1261,7 +1630,7 @@ type WriteHeader struct {
 
 func (x *WriteHeader) Reset() {
 	*x = WriteHeader{}
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1273,7 +1642,7 @@ func (x *WriteHeader) String() string {
 func (*WriteHeader) ProtoMessage() {}
 
 func (x *WriteHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[17]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1286,7 +1655,7 @@ func (x *WriteHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHeader.ProtoReflect.Descriptor instead.
 func (*WriteHeader) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{17}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WriteHeader) GetFile() *FileRef {
@@ -1329,7 +1698,7 @@ type SourceRange struct {
 
 func (x *SourceRange) Reset() {
 	*x = SourceRange{}
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1341,7 +1710,7 @@ func (x *SourceRange) String() string {
 func (*SourceRange) ProtoMessage() {}
 
 func (x *SourceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1354,7 +1723,7 @@ func (x *SourceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
 func (*SourceRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{18}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SourceRange) GetFile() *FileRef {
@@ -1389,7 +1758,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1770,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1783,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -1466,7 +1835,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1478,7 +1847,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1491,7 +1860,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CommitRequest) GetPrepared() uint64 {
@@ -1585,7 +1954,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1597,7 +1966,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1610,7 +1979,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CommitResponse) GetCommitted() *StoredObject {
@@ -1669,7 +2038,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1681,7 +2050,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1694,7 +2063,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *StoredObject) GetFingerprint() string {
@@ -1734,7 +2103,7 @@ type FindBlocksRequest struct {
 
 func (x *FindBlocksRequest) Reset() {
 	*x = FindBlocksRequest{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1746,7 +2115,7 @@ func (x *FindBlocksRequest) String() string {
 func (*FindBlocksRequest) ProtoMessage() {}
 
 func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1759,7 +2128,7 @@ func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *FindBlocksRequest) GetFiles() []*FindBlocksRequest_File {
@@ -1778,7 +2147,7 @@ type FindBlocksResponse struct {
 
 func (x *FindBlocksResponse) Reset() {
 	*x = FindBlocksResponse{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1790,7 +2159,7 @@ func (x *FindBlocksResponse) String() string {
 func (*FindBlocksResponse) ProtoMessage() {}
 
 func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1803,7 +2172,7 @@ func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *FindBlocksResponse) GetFiles() []*FindBlocksResponse_File {
@@ -1822,7 +2191,7 @@ type FreeFilesRequest struct {
 
 func (x *FreeFilesRequest) Reset() {
 	*x = FreeFilesRequest{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1834,7 +2203,7 @@ func (x *FreeFilesRequest) String() string {
 func (*FreeFilesRequest) ProtoMessage() {}
 
 func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1847,7 +2216,7 @@ func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FreeFilesRequest) GetFiles() []*FreeFilesRequest_File {
@@ -1865,7 +2234,7 @@ type FreeFilesResponse struct {
 
 func (x *FreeFilesResponse) Reset() {
 	*x = FreeFilesResponse{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1877,7 +2246,7 @@ func (x *FreeFilesResponse) String() string {
 func (*FreeFilesResponse) ProtoMessage() {}
 
 func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1890,7 +2259,7 @@ func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesResponse.ProtoReflect.Descriptor instead.
 func (*FreeFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 type CheckRequest struct {
@@ -1904,7 +2273,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +2285,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2298,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -1967,7 +2336,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1979,7 +2348,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1992,7 +2361,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -2051,7 +2420,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2063,7 +2432,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2076,7 +2445,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -2111,7 +2480,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2123,7 +2492,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2136,7 +2505,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -2163,7 +2532,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2175,7 +2544,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2188,7 +2557,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{31}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -2223,7 +2592,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2604,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2617,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{32}
+	return file_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -2317,7 +2686,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2698,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2711,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{33}
+	return file_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -2374,7 +2743,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2386,7 +2755,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2399,7 +2768,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{34}
+	return file_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -2448,7 +2817,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2460,7 +2829,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2473,7 +2842,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{35}
+	return file_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
@@ -2493,7 +2862,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2505,7 +2874,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2518,7 +2887,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{36}
+	return file_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -2545,7 +2914,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2926,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2939,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{37}
+	return file_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -2597,7 +2966,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2978,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2622,7 +2991,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{38}
+	return file_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -2650,7 +3019,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2662,7 +3031,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2675,7 +3044,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{39}
+	return file_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -2708,7 +3077,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2720,7 +3089,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2733,7 +3102,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{40}
+	return file_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -2753,7 +3122,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2765,7 +3134,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2778,7 +3147,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{41}
+	return file_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -2809,7 +3178,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +3190,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +3203,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{42}
+	return file_data_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -2875,7 +3244,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +3256,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +3269,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{43}
+	return file_data_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -2926,7 +3295,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2938,7 +3307,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2951,7 +3320,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{44}
+	return file_data_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -2973,7 +3342,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2985,7 +3354,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +3367,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{45}
+	return file_data_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -3039,7 +3408,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3051,7 +3420,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3064,7 +3433,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{46}
+	return file_data_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -3094,7 +3463,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[47]
+	mi := &file_data_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3106,7 +3475,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[47]
+	mi := &file_data_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3119,7 +3488,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{47}
+	return file_data_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3169,7 +3538,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_data_proto_msgTypes[48]
+	mi := &file_data_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3550,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[48]
+	mi := &file_data_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3563,7 @@ func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23, 0}
+	return file_data_proto_rawDescGZIP(), []int{28, 0}
 }
 
 func (x *FindBlocksRequest_File) GetInode() uint64 {
@@ -3235,7 +3604,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_data_proto_msgTypes[49]
+	mi := &file_data_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +3616,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[49]
+	mi := &file_data_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +3629,7 @@ func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24, 0}
+	return file_data_proto_rawDescGZIP(), []int{29, 0}
 }
 
 func (x *FindBlocksResponse_File) GetPosition() uint32 {
@@ -3287,7 +3656,7 @@ type FreeFilesRequest_File struct {
 
 func (x *FreeFilesRequest_File) Reset() {
 	*x = FreeFilesRequest_File{}
-	mi := &file_data_proto_msgTypes[50]
+	mi := &file_data_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3299,7 +3668,7 @@ func (x *FreeFilesRequest_File) String() string {
 func (*FreeFilesRequest_File) ProtoMessage() {}
 
 func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[50]
+	mi := &file_data_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3312,7 +3681,7 @@ func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest_File.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25, 0}
+	return file_data_proto_rawDescGZIP(), []int{30, 0}
 }
 
 func (x *FreeFilesRequest_File) GetInode() uint64 {
@@ -3383,7 +3752,7 @@ const file_data_proto_rawDesc = "" +
 	"\vSnapshotRef\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12%\n" +
 	"\x0eobject_version\x18\x02 \x01(\tR\robjectVersion\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\tR\x04path\"\x88\x02\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\xce\x02\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -3392,27 +3761,55 @@ const file_data_proto_rawDesc = "" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
 	"cachedOnly\x124\n" +
 	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12\x16\n" +
-	"\x06sparse\x18\a \x01(\bR\x06sparse\"7\n" +
+	"\x06sparse\x18\a \x01(\bR\x06sparse\x12*\n" +
+	"\x06reader\x18\b \x01(\v2\x12.forebay.v1.ReaderR\x06reader\x12\x18\n" +
+	"\arelayed\x18\t \x01(\bR\arelayed\"7\n" +
 	"\x05Range\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x02 \x01(\x03R\x06length\"j\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\"k\n" +
+	"\x06Reader\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
+	"\amachine\x18\x02 \x01(\tR\amachine\x12\x12\n" +
+	"\x04zone\x18\x03 \x01(\tR\x04zone\x12#\n" +
+	"\rfailed_relays\x18\x04 \x03(\tR\ffailedRelays\"G\n" +
+	"\x05Relay\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
+	"\x05local\x18\x03 \x01(\bR\x05local\"\x93\x01\n" +
 	"\fReadResponse\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
-	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\x91\x01\n" +
+	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12'\n" +
+	"\x05relay\x18\x04 \x01(\v2\x11.forebay.v1.RelayR\x05relay\x12\x12\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xac\x01\n" +
+	"\x12ReadForPeerRequest\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x1f\n" +
+	"\vcached_only\x18\x04 \x01(\bR\n" +
+	"cachedOnly\x12\x1c\n" +
+	"\tancestors\x18\x05 \x03(\tR\tancestors\"\x85\x01\n" +
+	"\x14JoinBroadcastRequest\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04zone\x18\x04 \x01(\tR\x04zone\"5\n" +
+	"\x15JoinBroadcastResponse\x12\x1c\n" +
+	"\tancestors\x18\x01 \x03(\tR\tancestors\"\xbd\x01\n" +
 	"\x10ReadFilesRequest\x12)\n" +
 	"\x05files\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05files\x121\n" +
 	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x03 \x01(\bR\n" +
-	"cachedOnly\"?\n" +
+	"cachedOnly\x12*\n" +
+	"\x06reader\x18\x04 \x01(\v2\x12.forebay.v1.ReaderR\x06reader\"?\n" +
 	"\x11ReadFilesResponse\x12*\n" +
-	"\x05files\x18\x01 \x03(\v2\x14.forebay.v1.FileDataR\x05files\"w\n" +
+	"\x05files\x18\x01 \x03(\v2\x14.forebay.v1.FileDataR\x05files\"\xa0\x01\n" +
 	"\bFileData\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\"\xde\x01\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\x12'\n" +
+	"\x05relay\x18\x05 \x01(\v2\x11.forebay.v1.RelayR\x05relay\"\xde\x01\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
@@ -3575,11 +3972,12 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\x8d\n" +
-	"\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xae\v\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
-	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12>\n" +
+	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12I\n" +
+	"\vReadForPeer\x12\x1e.forebay.v1.ReadForPeerRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12T\n" +
+	"\rJoinBroadcast\x12 .forebay.v1.JoinBroadcastRequest\x1a!.forebay.v1.JoinBroadcastResponse\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12?\n" +
 	"\x06Commit\x12\x19.forebay.v1.CommitRequest\x1a\x1a.forebay.v1.CommitResponse\x12K\n" +
 	"\n" +
@@ -3613,7 +4011,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -3629,135 +4027,150 @@ var file_data_proto_goTypes = []any{
 	(*SnapshotRef)(nil),               // 11: forebay.v1.SnapshotRef
 	(*ReadRequest)(nil),               // 12: forebay.v1.ReadRequest
 	(*Range)(nil),                     // 13: forebay.v1.Range
-	(*ReadResponse)(nil),              // 14: forebay.v1.ReadResponse
-	(*ReadFilesRequest)(nil),          // 15: forebay.v1.ReadFilesRequest
-	(*ReadFilesResponse)(nil),         // 16: forebay.v1.ReadFilesResponse
-	(*FileData)(nil),                  // 17: forebay.v1.FileData
-	(*WriteRequest)(nil),              // 18: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),               // 19: forebay.v1.WriteHeader
-	(*SourceRange)(nil),               // 20: forebay.v1.SourceRange
-	(*WriteResponse)(nil),             // 21: forebay.v1.WriteResponse
-	(*CommitRequest)(nil),             // 22: forebay.v1.CommitRequest
-	(*CommitResponse)(nil),            // 23: forebay.v1.CommitResponse
-	(*StoredObject)(nil),              // 24: forebay.v1.StoredObject
-	(*FindBlocksRequest)(nil),         // 25: forebay.v1.FindBlocksRequest
-	(*FindBlocksResponse)(nil),        // 26: forebay.v1.FindBlocksResponse
-	(*FreeFilesRequest)(nil),          // 27: forebay.v1.FreeFilesRequest
-	(*FreeFilesResponse)(nil),         // 28: forebay.v1.FreeFilesResponse
-	(*CheckRequest)(nil),              // 29: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 30: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 31: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 32: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 33: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 34: forebay.v1.LocalExtent
-	(*ReportLocalReadsRequest)(nil),   // 35: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 36: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 37: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 38: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 39: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 40: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 41: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 42: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 43: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 44: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 45: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 46: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 47: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 48: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 49: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 50: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 51: forebay.v1.FindBlocksResponse.File
-	(*FreeFilesRequest_File)(nil),     // 52: forebay.v1.FreeFilesRequest.File
-	(*Cluster)(nil),                   // 53: forebay.v1.Cluster
-	(ReadType)(0),                     // 54: forebay.v1.ReadType
-	(*Error)(nil),                     // 55: forebay.v1.Error
-	(WriteType)(0),                    // 56: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 57: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 58: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 59: forebay.v1.Diagnostics
+	(*Reader)(nil),                    // 14: forebay.v1.Reader
+	(*Relay)(nil),                     // 15: forebay.v1.Relay
+	(*ReadResponse)(nil),              // 16: forebay.v1.ReadResponse
+	(*ReadForPeerRequest)(nil),        // 17: forebay.v1.ReadForPeerRequest
+	(*JoinBroadcastRequest)(nil),      // 18: forebay.v1.JoinBroadcastRequest
+	(*JoinBroadcastResponse)(nil),     // 19: forebay.v1.JoinBroadcastResponse
+	(*ReadFilesRequest)(nil),          // 20: forebay.v1.ReadFilesRequest
+	(*ReadFilesResponse)(nil),         // 21: forebay.v1.ReadFilesResponse
+	(*FileData)(nil),                  // 22: forebay.v1.FileData
+	(*WriteRequest)(nil),              // 23: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),               // 24: forebay.v1.WriteHeader
+	(*SourceRange)(nil),               // 25: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 26: forebay.v1.WriteResponse
+	(*CommitRequest)(nil),             // 27: forebay.v1.CommitRequest
+	(*CommitResponse)(nil),            // 28: forebay.v1.CommitResponse
+	(*StoredObject)(nil),              // 29: forebay.v1.StoredObject
+	(*FindBlocksRequest)(nil),         // 30: forebay.v1.FindBlocksRequest
+	(*FindBlocksResponse)(nil),        // 31: forebay.v1.FindBlocksResponse
+	(*FreeFilesRequest)(nil),          // 32: forebay.v1.FreeFilesRequest
+	(*FreeFilesResponse)(nil),         // 33: forebay.v1.FreeFilesResponse
+	(*CheckRequest)(nil),              // 34: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 35: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 36: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 37: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 38: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 39: forebay.v1.LocalExtent
+	(*ReportLocalReadsRequest)(nil),   // 40: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 41: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 42: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 43: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 44: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 45: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 46: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 47: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 48: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 49: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 50: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 51: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 52: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 53: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 54: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 55: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 56: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 57: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 58: forebay.v1.Cluster
+	(ReadType)(0),                     // 59: forebay.v1.ReadType
+	(*Error)(nil),                     // 60: forebay.v1.Error
+	(WriteType)(0),                    // 61: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 62: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 63: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 64: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	53, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	58, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	11, // 3: forebay.v1.FileRef.snapshot:type_name -> forebay.v1.SnapshotRef
 	10, // 4: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	54, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	59, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
-	10, // 7: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	54, // 8: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
-	17, // 9: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	55, // 10: forebay.v1.FileData.error:type_name -> forebay.v1.Error
-	19, // 11: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	20, // 12: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
-	10, // 13: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	56, // 14: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	10, // 15: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	10, // 16: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
-	24, // 17: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	55, // 18: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	50, // 19: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	51, // 20: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	52, // 21: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
-	10, // 22: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	57, // 23: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	32, // 24: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	54, // 25: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 26: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	34, // 27: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	36, // 28: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 29: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	54, // 30: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	13, // 31: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 32: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 33: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	41, // 34: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 35: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 36: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	43, // 37: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	55, // 38: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	45, // 39: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 40: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	49, // 41: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	12, // 42: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	15, // 43: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	18, // 44: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	22, // 45: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	25, // 46: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	27, // 47: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
-	29, // 48: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	47, // 49: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	31, // 50: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	35, // 51: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	38, // 52: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	40, // 53: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	44, // 54: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 55: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 56: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 57: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	58, // 58: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	14, // 59: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	16, // 60: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	21, // 61: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	23, // 62: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	26, // 63: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	28, // 64: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	30, // 65: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	48, // 66: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	33, // 67: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	37, // 68: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	39, // 69: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	42, // 70: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	46, // 71: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 72: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 73: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 74: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	59, // 75: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	59, // [59:76] is the sub-list for method output_type
-	42, // [42:59] is the sub-list for method input_type
-	42, // [42:42] is the sub-list for extension type_name
-	42, // [42:42] is the sub-list for extension extendee
-	0,  // [0:42] is the sub-list for field type_name
+	14, // 7: forebay.v1.ReadRequest.reader:type_name -> forebay.v1.Reader
+	15, // 8: forebay.v1.ReadResponse.relay:type_name -> forebay.v1.Relay
+	10, // 9: forebay.v1.ReadForPeerRequest.file:type_name -> forebay.v1.FileRef
+	10, // 10: forebay.v1.JoinBroadcastRequest.file:type_name -> forebay.v1.FileRef
+	10, // 11: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
+	59, // 12: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	14, // 13: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
+	22, // 14: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
+	60, // 15: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	15, // 16: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
+	24, // 17: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	25, // 18: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	10, // 19: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	61, // 20: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	10, // 21: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	10, // 22: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
+	29, // 23: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
+	60, // 24: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	55, // 25: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	56, // 26: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	57, // 27: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	10, // 28: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	62, // 29: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	37, // 30: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	59, // 31: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 32: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	39, // 33: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	41, // 34: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 35: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	59, // 36: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	13, // 37: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 38: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 39: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	46, // 40: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 41: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 42: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	48, // 43: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	60, // 44: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	50, // 45: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 46: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	54, // 47: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	12, // 48: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	20, // 49: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 50: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
+	18, // 51: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
+	23, // 52: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	27, // 53: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	30, // 54: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	32, // 55: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	34, // 56: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	52, // 57: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	36, // 58: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	40, // 59: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	43, // 60: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	45, // 61: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	49, // 62: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 63: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 64: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 65: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	63, // 66: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	16, // 67: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	21, // 68: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	16, // 69: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
+	19, // 70: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
+	26, // 71: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	28, // 72: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	31, // 73: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	33, // 74: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	35, // 75: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	53, // 76: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	38, // 77: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	42, // 78: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	44, // 79: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	47, // 80: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	51, // 81: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 82: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 83: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 84: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	64, // 85: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	67, // [67:86] is the sub-list for method output_type
+	48, // [48:67] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -3766,14 +4179,14 @@ func file_data_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_data_proto_msgTypes[20].OneofWrappers = []any{}
+	file_data_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   51,
+			NumMessages:   56,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

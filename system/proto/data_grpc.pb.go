@@ -21,6 +21,8 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Data_Read_FullMethodName              = "/forebay.v1.Data/Read"
 	Data_ReadFiles_FullMethodName         = "/forebay.v1.Data/ReadFiles"
+	Data_ReadForPeer_FullMethodName       = "/forebay.v1.Data/ReadForPeer"
+	Data_JoinBroadcast_FullMethodName     = "/forebay.v1.Data/JoinBroadcast"
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
 	Data_Commit_FullMethodName            = "/forebay.v1.Data/Commit"
 	Data_FindBlocks_FullMethodName        = "/forebay.v1.Data/FindBlocks"
@@ -51,6 +53,12 @@ type DataClient interface {
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
 	// ReadFiles returns the whole contents of many small files.
 	ReadFiles(ctx context.Context, in *ReadFilesRequest, opts ...grpc.CallOption) (*ReadFilesResponse, error)
+	// ReadForPeer streams a range to another worker, which has checked its own caller's block token.
+	// Each response ends at the end of a page or of the range.
+	ReadForPeer(ctx context.Context, in *ReadForPeerRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error)
+	// JoinBroadcast adds the calling worker to the broadcast tree of a block, with this worker as the
+	// root. A repeated call returns the same place.
+	JoinBroadcast(ctx context.Context, in *JoinBroadcastRequest, opts ...grpc.CallOption) (*JoinBroadcastResponse, error)
 	// Write stores a file version, or some of its blocks, in the cache. It can also prepare the
 	// version for the under store, where nothing is visible until Commit.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
@@ -124,9 +132,38 @@ func (c *dataClient) ReadFiles(ctx context.Context, in *ReadFilesRequest, opts .
 	return out, nil
 }
 
+func (c *dataClient) ReadForPeer(ctx context.Context, in *ReadForPeerRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[ReadResponse], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[1], Data_ReadForPeer_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ReadForPeerRequest, ReadResponse]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_ReadForPeerClient = grpc.ServerStreamingClient[ReadResponse]
+
+func (c *dataClient) JoinBroadcast(ctx context.Context, in *JoinBroadcastRequest, opts ...grpc.CallOption) (*JoinBroadcastResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(JoinBroadcastResponse)
+	err := c.cc.Invoke(ctx, Data_JoinBroadcast_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *dataClient) Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[1], Data_Write_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[2], Data_Write_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +296,7 @@ func (c *dataClient) GetMissRatioCurve(ctx context.Context, in *GetMissRatioCurv
 
 func (c *dataClient) TraceReads(ctx context.Context, in *TraceReadsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceReadsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[2], Data_TraceReads_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[3], Data_TraceReads_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -299,6 +336,12 @@ type DataServer interface {
 	Read(*ReadRequest, grpc.ServerStreamingServer[ReadResponse]) error
 	// ReadFiles returns the whole contents of many small files.
 	ReadFiles(context.Context, *ReadFilesRequest) (*ReadFilesResponse, error)
+	// ReadForPeer streams a range to another worker, which has checked its own caller's block token.
+	// Each response ends at the end of a page or of the range.
+	ReadForPeer(*ReadForPeerRequest, grpc.ServerStreamingServer[ReadResponse]) error
+	// JoinBroadcast adds the calling worker to the broadcast tree of a block, with this worker as the
+	// root. A repeated call returns the same place.
+	JoinBroadcast(context.Context, *JoinBroadcastRequest) (*JoinBroadcastResponse, error)
 	// Write stores a file version, or some of its blocks, in the cache. It can also prepare the
 	// version for the under store, where nothing is visible until Commit.
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
@@ -348,6 +391,12 @@ func (UnimplementedDataServer) Read(*ReadRequest, grpc.ServerStreamingServer[Rea
 }
 func (UnimplementedDataServer) ReadFiles(context.Context, *ReadFilesRequest) (*ReadFilesResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadFiles not implemented")
+}
+func (UnimplementedDataServer) ReadForPeer(*ReadForPeerRequest, grpc.ServerStreamingServer[ReadResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadForPeer not implemented")
+}
+func (UnimplementedDataServer) JoinBroadcast(context.Context, *JoinBroadcastRequest) (*JoinBroadcastResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method JoinBroadcast not implemented")
 }
 func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
 	return status.Error(codes.Unimplemented, "method Write not implemented")
@@ -440,6 +489,35 @@ func _Data_ReadFiles_Handler(srv interface{}, ctx context.Context, dec func(inte
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).ReadFiles(ctx, req.(*ReadFilesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_ReadForPeer_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ReadForPeerRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(DataServer).ReadForPeer(m, &grpc.GenericServerStream[ReadForPeerRequest, ReadResponse]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_ReadForPeerServer = grpc.ServerStreamingServer[ReadResponse]
+
+func _Data_JoinBroadcast_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(JoinBroadcastRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).JoinBroadcast(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_JoinBroadcast_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).JoinBroadcast(ctx, req.(*JoinBroadcastRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -708,6 +786,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Data_ReadFiles_Handler,
 		},
 		{
+			MethodName: "JoinBroadcast",
+			Handler:    _Data_JoinBroadcast_Handler,
+		},
+		{
 			MethodName: "Commit",
 			Handler:    _Data_Commit_Handler,
 		},
@@ -764,6 +846,11 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Read",
 			Handler:       _Data_Read_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "ReadForPeer",
+			Handler:       _Data_ReadForPeer_Handler,
 			ServerStreams: true,
 		},
 		{

@@ -4444,6 +4444,8 @@ type PlacedWorker struct {
 	Address         string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	CapacityBytes   int64                  `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"` // the total of the healthy tiers; 0 while decommissioning
 	Decommissioning bool                   `protobuf:"varint,4,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"`                  // the worker accepts no writes, and readers try it last
+	Machine         string                 `protobuf:"bytes,5,opt,name=machine,proto3" json:"machine,omitempty"`                                   // as in WorkerInfo
+	Zone            string                 `protobuf:"bytes,6,opt,name=zone,proto3" json:"zone,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -4504,6 +4506,20 @@ func (x *PlacedWorker) GetDecommissioning() bool {
 		return x.Decommissioning
 	}
 	return false
+}
+
+func (x *PlacedWorker) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
+func (x *PlacedWorker) GetZone() string {
+	if x != nil {
+		return x.Zone
+	}
+	return ""
 }
 
 type OpenSession struct {
@@ -6871,12 +6887,14 @@ const file_metadata_proto_rawDesc = "" +
 	"\tplacement\x18\x02 \x01(\bR\tplacement\"W\n" +
 	"\tPlacement\x122\n" +
 	"\aworkers\x18\x01 \x03(\v2\x18.forebay.v1.PlacedWorkerR\aworkers\x12\x16\n" +
-	"\x06policy\x18\x02 \x01(\tR\x06policy\"\x89\x01\n" +
+	"\x06policy\x18\x02 \x01(\tR\x06policy\"\xb7\x01\n" +
 	"\fPlacedWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12%\n" +
 	"\x0ecapacity_bytes\x18\x03 \x01(\x03R\rcapacityBytes\x12(\n" +
-	"\x0fdecommissioning\x18\x04 \x01(\bR\x0fdecommissioning\";\n" +
+	"\x0fdecommissioning\x18\x04 \x01(\bR\x0fdecommissioning\x12\x18\n" +
+	"\amachine\x18\x05 \x01(\tR\amachine\x12\x12\n" +
+	"\x04zone\x18\x06 \x01(\tR\x04zone\";\n" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +

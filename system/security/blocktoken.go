@@ -184,7 +184,8 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	switch m := request.(type) {
 	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
 		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest, *proto.CommitRequest,
-		*proto.FindBlocksRequest, *proto.FreeFilesRequest: // These need a trusted role.
+		*proto.FindBlocksRequest, *proto.FreeFilesRequest, *proto.ReadForPeerRequest,
+		*proto.JoinBroadcastRequest: // These need a trusted role.
 		return nil
 	case *rpc.WritePage:
 		return r.checkWrite(p, now, m.WriteRequest)

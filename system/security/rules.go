@@ -72,6 +72,8 @@ var rules = map[string]rule{
 	proto.DatasetSnapshots_Verify_FullMethodName:       {roles: Clients, scoped: true},
 	proto.DatasetSnapshots_Resolve_FullMethodName:      {roles: Clients, scoped: true},
 
+	proto.Data_ReadForPeer_FullMethodName:       {roles: Worker},
+	proto.Data_JoinBroadcast_FullMethodName:     {roles: Worker},
 	proto.Data_FindBlocks_FullMethodName:        {roles: Master},
 	proto.Data_FreeFiles_FullMethodName:         {roles: Master},
 	proto.Data_Commit_FullMethodName:            {roles: Master},
