@@ -43,6 +43,9 @@ func (w *Worker) CapacityBytes() int64 { return w.sum(func(t *Tier) int64 { retu
 // UsedBytes returns the used space of the tiers that have not failed.
 func (w *Worker) UsedBytes() int64 { return w.sum(func(t *Tier) int64 { return t.UsedBytes }) }
 
+// InService reports whether the worker can cache new blocks.
+func (w *Worker) InService() bool { return !w.Decommissioning && w.CapacityBytes() > 0 }
+
 func (w *Worker) sum(of func(*Tier) int64) (total int64) {
 	for i := range w.Tiers {
 		if t := &w.Tiers[i]; !t.Failed {
@@ -55,9 +58,10 @@ func (w *Worker) sum(of func(*Tier) int64) (total int64) {
 // Ring ranks workers for a block by the scores of a Policy. The ranking does not depend on the
 // order of the worker list. A Ring is immutable and safe for concurrent use.
 type Ring struct {
-	workers []Worker
-	byID    map[dfs.WorkerID]int
-	policy  Policy
+	workers   []Worker
+	byID      map[dfs.WorkerID]int
+	byMachine map[string][]dfs.WorkerID // only workers that can cache new blocks
+	policy    Policy
 	// rendezvous is set if the policy is Rendezvous. The ring then computes the scores itself, from
 	// the seeds and weights that it has prepared.
 	rendezvous    bool
@@ -95,10 +99,14 @@ func newRing(workers []Worker, p Policy) *Ring {
 	r := &Ring{workers: workers, policy: p, byID: make(map[dfs.WorkerID]int, len(workers))}
 	_, r.rendezvous = p.(Rendezvous)
 	r.equalWeights = r.rendezvous
+	r.byMachine = make(map[string][]dfs.WorkerID, len(workers))
 	for i := range workers {
 		r.seeds, r.weights = append(r.seeds, workerSeed(workers[i].ID)), append(r.weights, weight(&workers[i]))
 		r.equalWeights = r.equalWeights && r.weights[i] == r.weights[0]
 		r.byID[workers[i].ID] = i
+		if w := &workers[i]; w.Machine != "" && w.InService() {
+			r.byMachine[w.Machine] = append(r.byMachine[w.Machine], w.ID)
+		}
 		if bytes := workers[i].CapacityBytes(); bytes > 0 && (r.smallestBytes == 0 || bytes < r.smallestBytes) {
 			r.smallestBytes = bytes
 		}
@@ -301,6 +309,16 @@ func (r *Ring) RankOnly(b dfs.BlockID, ids []dfs.WorkerID) []*Worker {
 		return 1
 	})
 	return r.workersOf(best)
+}
+
+// OnMachine returns the worker that keeps a machine's extra copy of a file, or nil if the machine
+// has no worker in service.
+func (r *Ring) OnMachine(machine string, file dfs.FileVersion) *Worker {
+	ids := r.byMachine[machine]
+	if len(ids) == 0 {
+		return nil
+	}
+	return r.RankOnly(dfs.BlockID{File: file}, ids)[0]
 }
 
 func (r *Ring) workersOf(best []ranked) []*Worker {

@@ -83,6 +83,8 @@ type Ref struct {
 	Name      string // path in the under store, for error messages, cache shares and idle directories
 	// Prefetched makes a block that Fill creates count as unread.
 	Prefetched bool
+	// Extra makes a block that Fill creates an extra copy, which is kept only for a broadcast.
+	Extra bool
 }
 
 func (r *Ref) geometry() geometry { return geometry{r.BlockSize, r.Length} }
