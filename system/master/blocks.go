@@ -60,7 +60,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 	// Give the worker its new registration lease before clearing its blocks, so that an older
 	// Register stream cannot add them back. Do so before waiting on the semaphore that limits
 	// concurrent registrations, so that a waiting worker counts as live.
-	lease := m.workers.Begin(first.Worker, m.h.Now())
+	lease := m.workers.Begin(first.Worker, first.Standing, m.h.Now())
 	defer func() { m.workers.Abort(id, lease, m.h.Now()) }()
 
 	if err := m.registering.Acquire(stream.Context(), 1); err != nil {
@@ -90,6 +90,7 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 
 		response := &proto.RegisterResponse{
 			Lease: lease, Commands: corrections, Decommissioning: m.workers.IsDecommissioning(id),
+			Members: m.workers.Summary(id, m.h.Now()),
 		}
 		if msg == first {
 			response.Shares = l.blocks.ShareTable()
@@ -191,4 +192,15 @@ func (m *Master) Mounts(ctx context.Context, req *proto.MountsRequest) (*proto.M
 		}
 	}
 	return out, nil
+}
+
+// GetMembers implements proto.BlocksServer.
+func (m *Master) GetMembers(ctx context.Context, _ *proto.GetMembersRequest) (*proto.Members, error) {
+	if m.leader.Load() == nil {
+		return nil, rpc.ToStatus(m.notLeader("list members"))
+	}
+	if err := m.checkWorkerCall(ctx); err != nil {
+		return nil, rpc.ToStatus(err)
+	}
+	return m.workers.Members(), nil
 }

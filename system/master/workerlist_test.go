@@ -18,7 +18,7 @@ func testListWorkersPlacement(r *rig) {
 		t.Helper()
 		return r.must(&proto.Operation{Kind: &proto.Operation_ListWorkers{ListWorkers: op}})
 	}
-	r.m.workers.Begin(&proto.WorkerInfo{Id: "w1", Address: "a:1"}, r.h.Now())
+	r.m.workers.Begin(&proto.WorkerInfo{Id: "w1", Address: "a:1"}, nil, r.h.Now())
 	first := ask(&proto.ListWorkers{Placement: true})
 	if len(first.Placement) == 0 || len(first.Workers) != 0 || first.WorkersVersion == 0 {
 		t.Fatalf("%v", first)
@@ -47,7 +47,7 @@ func testListWorkersPlacement(r *rig) {
 		}
 	}
 
-	r.m.workers.Begin(&proto.WorkerInfo{Id: "w2", Address: "a:2"}, r.h.Now())
+	r.m.workers.Begin(&proto.WorkerInfo{Id: "w2", Address: "a:2"}, nil, r.h.Now())
 	if next := ask(&proto.ListWorkers{Placement: true, KnownVersion: first.WorkersVersion}); len(
 		next.Placement) <= len(first.Placement) || next.WorkersVersion == first.WorkersVersion {
 		t.Errorf("changed: %v", next)

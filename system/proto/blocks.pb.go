@@ -85,7 +85,265 @@ func (x WorkerCommand_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkerCommand_Action.Descriptor instead.
 func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{12, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{16, 0}
+}
+
+// Standing tells which blocks a worker may hold for others. See placement.Standing.
+type Standing struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Joined        int64                  `protobuf:"varint,1,opt,name=joined,proto3" json:"joined,omitempty"`
+	Settled       int64                  `protobuf:"varint,2,opt,name=settled,proto3" json:"settled,omitempty"`
+	CapacityBytes int64                  `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Standing) Reset() {
+	*x = Standing{}
+	mi := &file_blocks_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Standing) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Standing) ProtoMessage() {}
+
+func (x *Standing) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Standing.ProtoReflect.Descriptor instead.
+func (*Standing) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Standing) GetJoined() int64 {
+	if x != nil {
+		return x.Joined
+	}
+	return 0
+}
+
+func (x *Standing) GetSettled() int64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
+}
+
+func (x *Standing) GetCapacityBytes() int64 {
+	if x != nil {
+		return x.CapacityBytes
+	}
+	return 0
+}
+
+type GetMembersRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetMembersRequest) Reset() {
+	*x = GetMembersRequest{}
+	mi := &file_blocks_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetMembersRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetMembersRequest) ProtoMessage() {}
+
+func (x *GetMembersRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetMembersRequest.ProtoReflect.Descriptor instead.
+func (*GetMembersRequest) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{1}
+}
+
+type Members struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"fixed64,1,opt,name=version,proto3" json:"version,omitempty"`   // of the placement
+	Changed       int64                  `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"`    // as in MembersSummary
+	Placement     []byte                 `protobuf:"bytes,3,opt,name=placement,proto3" json:"placement,omitempty"` // an encoded Placement
+	Standings     []byte                 `protobuf:"bytes,4,opt,name=standings,proto3" json:"standings,omitempty"` // in the same order; see placement.AppendStanding
+	Partial       bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`    // as in MembersSummary
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Members) Reset() {
+	*x = Members{}
+	mi := &file_blocks_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Members) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Members) ProtoMessage() {}
+
+func (x *Members) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Members.ProtoReflect.Descriptor instead.
+func (*Members) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Members) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *Members) GetChanged() int64 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
+func (x *Members) GetPlacement() []byte {
+	if x != nil {
+		return x.Placement
+	}
+	return nil
+}
+
+func (x *Members) GetStandings() []byte {
+	if x != nil {
+		return x.Standings
+	}
+	return nil
+}
+
+func (x *Members) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+// MembersSummary tells a worker whether its copy of Members is current.
+type MembersSummary struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"fixed64,1,opt,name=version,proto3" json:"version,omitempty"`
+	Changed       int64                  `protobuf:"varint,2,opt,name=changed,proto3" json:"changed,omitempty"` // the stamp of the last join or change of a capacity
+	Settled       int64                  `protobuf:"varint,3,opt,name=settled,proto3" json:"settled,omitempty"` // a lower bound of Standing.settled for all workers in service
+	Workers       int32                  `protobuf:"varint,4,opt,name=workers,proto3" json:"workers,omitempty"`
+	Partial       bool                   `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`  // some workers of the previous leader have not registered yet
+	Standing      *Standing              `protobuf:"bytes,6,opt,name=standing,proto3" json:"standing,omitempty"` // of the worker that receives the summary
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MembersSummary) Reset() {
+	*x = MembersSummary{}
+	mi := &file_blocks_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MembersSummary) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MembersSummary) ProtoMessage() {}
+
+func (x *MembersSummary) ProtoReflect() protoreflect.Message {
+	mi := &file_blocks_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MembersSummary.ProtoReflect.Descriptor instead.
+func (*MembersSummary) Descriptor() ([]byte, []int) {
+	return file_blocks_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *MembersSummary) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *MembersSummary) GetChanged() int64 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
+func (x *MembersSummary) GetSettled() int64 {
+	if x != nil {
+		return x.Settled
+	}
+	return 0
+}
+
+func (x *MembersSummary) GetWorkers() int32 {
+	if x != nil {
+		return x.Workers
+	}
+	return 0
+}
+
+func (x *MembersSummary) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
+func (x *MembersSummary) GetStanding() *Standing {
+	if x != nil {
+		return x.Standing
+	}
+	return nil
 }
 
 // HistoryPosition is a point in the history of the masters' state. Workers remember the latest one,
@@ -101,7 +359,7 @@ type HistoryPosition struct {
 
 func (x *HistoryPosition) Reset() {
 	*x = HistoryPosition{}
-	mi := &file_blocks_proto_msgTypes[0]
+	mi := &file_blocks_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -113,7 +371,7 @@ func (x *HistoryPosition) String() string {
 func (*HistoryPosition) ProtoMessage() {}
 
 func (x *HistoryPosition) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[0]
+	mi := &file_blocks_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -126,7 +384,7 @@ func (x *HistoryPosition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryPosition.ProtoReflect.Descriptor instead.
 func (*HistoryPosition) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{0}
+	return file_blocks_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *HistoryPosition) GetNumber() uint64 {
@@ -164,7 +422,7 @@ type IdentifyRequest struct {
 
 func (x *IdentifyRequest) Reset() {
 	*x = IdentifyRequest{}
-	mi := &file_blocks_proto_msgTypes[1]
+	mi := &file_blocks_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -176,7 +434,7 @@ func (x *IdentifyRequest) String() string {
 func (*IdentifyRequest) ProtoMessage() {}
 
 func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[1]
+	mi := &file_blocks_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -189,7 +447,7 @@ func (x *IdentifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentifyRequest.ProtoReflect.Descriptor instead.
 func (*IdentifyRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{1}
+	return file_blocks_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *IdentifyRequest) GetWorker() *WorkerInfo {
@@ -231,7 +489,7 @@ type IdentifyResponse struct {
 
 func (x *IdentifyResponse) Reset() {
 	*x = IdentifyResponse{}
-	mi := &file_blocks_proto_msgTypes[2]
+	mi := &file_blocks_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -243,7 +501,7 @@ func (x *IdentifyResponse) String() string {
 func (*IdentifyResponse) ProtoMessage() {}
 
 func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[2]
+	mi := &file_blocks_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -256,7 +514,7 @@ func (x *IdentifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentifyResponse.ProtoReflect.Descriptor instead.
 func (*IdentifyResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{2}
+	return file_blocks_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *IdentifyResponse) GetRefusal() *Error {
@@ -316,7 +574,7 @@ type ReportFilter struct {
 
 func (x *ReportFilter) Reset() {
 	*x = ReportFilter{}
-	mi := &file_blocks_proto_msgTypes[3]
+	mi := &file_blocks_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +586,7 @@ func (x *ReportFilter) String() string {
 func (*ReportFilter) ProtoMessage() {}
 
 func (x *ReportFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[3]
+	mi := &file_blocks_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +599,7 @@ func (x *ReportFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportFilter.ProtoReflect.Descriptor instead.
 func (*ReportFilter) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{3}
+	return file_blocks_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReportFilter) GetVersion() uint64 {
@@ -387,7 +645,7 @@ type CachedFile struct {
 
 func (x *CachedFile) Reset() {
 	*x = CachedFile{}
-	mi := &file_blocks_proto_msgTypes[4]
+	mi := &file_blocks_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -399,7 +657,7 @@ func (x *CachedFile) String() string {
 func (*CachedFile) ProtoMessage() {}
 
 func (x *CachedFile) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[4]
+	mi := &file_blocks_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -412,7 +670,7 @@ func (x *CachedFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CachedFile.ProtoReflect.Descriptor instead.
 func (*CachedFile) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{4}
+	return file_blocks_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *CachedFile) GetInode() uint64 {
@@ -455,13 +713,14 @@ type RegisterRequest struct {
 	Worker        *WorkerInfo            `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"` // only in the first message
 	Files         []*CachedFile          `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`   // at most 10,000 blocks
 	Last          bool                   `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
+	Standing      *Standing              `protobuf:"bytes,4,opt,name=standing,proto3" json:"standing,omitempty"` // only in the first message
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_blocks_proto_msgTypes[5]
+	mi := &file_blocks_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -473,7 +732,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[5]
+	mi := &file_blocks_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -486,7 +745,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{5}
+	return file_blocks_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RegisterRequest) GetWorker() *WorkerInfo {
@@ -510,6 +769,13 @@ func (x *RegisterRequest) GetLast() bool {
 	return false
 }
 
+func (x *RegisterRequest) GetStanding() *Standing {
+	if x != nil {
+		return x.Standing
+	}
+	return nil
+}
+
 type RegisterResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	Lease           uint64                 `protobuf:"varint,1,opt,name=lease,proto3" json:"lease,omitempty"` // identifies this registration in heartbeats
@@ -517,13 +783,14 @@ type RegisterResponse struct {
 	Decommissioning bool                   `protobuf:"varint,3,opt,name=decommissioning,proto3" json:"decommissioning,omitempty"` // the worker is being decommissioned and must reject writes
 	Shares          *ShareTable            `protobuf:"bytes,4,opt,name=shares,proto3" json:"shares,omitempty"`                    // only in the first response
 	Filter          *ReportFilter          `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`                    // likewise
+	Members         *MembersSummary        `protobuf:"bytes,6,opt,name=members,proto3" json:"members,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RegisterResponse) Reset() {
 	*x = RegisterResponse{}
-	mi := &file_blocks_proto_msgTypes[6]
+	mi := &file_blocks_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -535,7 +802,7 @@ func (x *RegisterResponse) String() string {
 func (*RegisterResponse) ProtoMessage() {}
 
 func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[6]
+	mi := &file_blocks_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -548,7 +815,7 @@ func (x *RegisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterResponse.ProtoReflect.Descriptor instead.
 func (*RegisterResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{6}
+	return file_blocks_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *RegisterResponse) GetLease() uint64 {
@@ -586,6 +853,13 @@ func (x *RegisterResponse) GetFilter() *ReportFilter {
 	return nil
 }
 
+func (x *RegisterResponse) GetMembers() *MembersSummary {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
 type HeartbeatRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Worker    string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -611,13 +885,16 @@ type HeartbeatRequest struct {
 	Shares        []*ShareUsage `protobuf:"bytes,16,rep,name=shares,proto3" json:"shares,omitempty"`
 	FilterVersion uint64        `protobuf:"varint,17,opt,name=filter_version,json=filterVersion,proto3" json:"filter_version,omitempty"` // the version of the worker's ReportFilter
 	Blocks        int64         `protobuf:"varint,18,opt,name=blocks,proto3" json:"blocks,omitempty"`                                    // as in WorkerInfo
+	Standing      *Standing     `protobuf:"bytes,19,opt,name=standing,proto3" json:"standing,omitempty"`
+	Empty         bool          `protobuf:"varint,20,opt,name=empty,proto3" json:"empty,omitempty"`      // the worker has no blocks and is fetching none
+	Handover      *Handover     `protobuf:"bytes,21,opt,name=handover,proto3" json:"handover,omitempty"` // only while the worker is being decommissioned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
 	*x = HeartbeatRequest{}
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -629,7 +906,7 @@ func (x *HeartbeatRequest) String() string {
 func (*HeartbeatRequest) ProtoMessage() {}
 
 func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[7]
+	mi := &file_blocks_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -642,7 +919,7 @@ func (x *HeartbeatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatRequest.ProtoReflect.Descriptor instead.
 func (*HeartbeatRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{7}
+	return file_blocks_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HeartbeatRequest) GetWorker() string {
@@ -771,6 +1048,27 @@ func (x *HeartbeatRequest) GetBlocks() int64 {
 	return 0
 }
 
+func (x *HeartbeatRequest) GetStanding() *Standing {
+	if x != nil {
+		return x.Standing
+	}
+	return nil
+}
+
+func (x *HeartbeatRequest) GetEmpty() bool {
+	if x != nil {
+		return x.Empty
+	}
+	return false
+}
+
+func (x *HeartbeatRequest) GetHandover() *Handover {
+	if x != nil {
+		return x.Handover
+	}
+	return nil
+}
+
 // Traffic is what a worker has served since its previous heartbeat.
 type Traffic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -785,7 +1083,7 @@ type Traffic struct {
 
 func (x *Traffic) Reset() {
 	*x = Traffic{}
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -797,7 +1095,7 @@ func (x *Traffic) String() string {
 func (*Traffic) ProtoMessage() {}
 
 func (x *Traffic) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[8]
+	mi := &file_blocks_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -810,7 +1108,7 @@ func (x *Traffic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic.ProtoReflect.Descriptor instead.
 func (*Traffic) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{8}
+	return file_blocks_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Traffic) GetIntervalNs() int64 {
@@ -861,7 +1159,7 @@ type FileReads struct {
 
 func (x *FileReads) Reset() {
 	*x = FileReads{}
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -873,7 +1171,7 @@ func (x *FileReads) String() string {
 func (*FileReads) ProtoMessage() {}
 
 func (x *FileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[9]
+	mi := &file_blocks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -886,7 +1184,7 @@ func (x *FileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileReads.ProtoReflect.Descriptor instead.
 func (*FileReads) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{9}
+	return file_blocks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *FileReads) GetInode() uint64 {
@@ -937,13 +1235,14 @@ type HeartbeatResponse struct {
 	MoreCommands  bool             `protobuf:"varint,10,opt,name=more_commands,json=moreCommands,proto3" json:"more_commands,omitempty"` // further commands are queued, so the next heartbeat is due at once
 	Shares        *ShareTable      `protobuf:"bytes,11,opt,name=shares,proto3" json:"shares,omitempty"`                                  // absent if the worker has the current version
 	Filter        *ReportFilter    `protobuf:"bytes,12,opt,name=filter,proto3" json:"filter,omitempty"`                                  // likewise; takes effect before the commands
+	Members       *MembersSummary  `protobuf:"bytes,13,opt,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatResponse) Reset() {
 	*x = HeartbeatResponse{}
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -955,7 +1254,7 @@ func (x *HeartbeatResponse) String() string {
 func (*HeartbeatResponse) ProtoMessage() {}
 
 func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[10]
+	mi := &file_blocks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -968,7 +1267,7 @@ func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
 func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{10}
+	return file_blocks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HeartbeatResponse) GetRegister() bool {
@@ -1055,6 +1354,13 @@ func (x *HeartbeatResponse) GetFilter() *ReportFilter {
 	return nil
 }
 
+func (x *HeartbeatResponse) GetMembers() *MembersSummary {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
 // ShareTable tells workers the limits of the cache shares, and which files belong to each.
 type ShareTable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1066,7 +1372,7 @@ type ShareTable struct {
 
 func (x *ShareTable) Reset() {
 	*x = ShareTable{}
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1078,7 +1384,7 @@ func (x *ShareTable) String() string {
 func (*ShareTable) ProtoMessage() {}
 
 func (x *ShareTable) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[11]
+	mi := &file_blocks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1091,7 +1397,7 @@ func (x *ShareTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable.ProtoReflect.Descriptor instead.
 func (*ShareTable) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11}
+	return file_blocks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ShareTable) GetVersion() uint64 {
@@ -1131,7 +1437,7 @@ type WorkerCommand struct {
 
 func (x *WorkerCommand) Reset() {
 	*x = WorkerCommand{}
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1143,7 +1449,7 @@ func (x *WorkerCommand) String() string {
 func (*WorkerCommand) ProtoMessage() {}
 
 func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[12]
+	mi := &file_blocks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1156,7 +1462,7 @@ func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerCommand.ProtoReflect.Descriptor instead.
 func (*WorkerCommand) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{12}
+	return file_blocks_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WorkerCommand) GetAction() WorkerCommand_Action {
@@ -1252,7 +1558,7 @@ type PersistResult struct {
 
 func (x *PersistResult) Reset() {
 	*x = PersistResult{}
-	mi := &file_blocks_proto_msgTypes[13]
+	mi := &file_blocks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1264,7 +1570,7 @@ func (x *PersistResult) String() string {
 func (*PersistResult) ProtoMessage() {}
 
 func (x *PersistResult) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[13]
+	mi := &file_blocks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1277,7 +1583,7 @@ func (x *PersistResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistResult.ProtoReflect.Descriptor instead.
 func (*PersistResult) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{13}
+	return file_blocks_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PersistResult) GetInode() uint64 {
@@ -1345,7 +1651,7 @@ type MountsRequest struct {
 
 func (x *MountsRequest) Reset() {
 	*x = MountsRequest{}
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1663,7 @@ func (x *MountsRequest) String() string {
 func (*MountsRequest) ProtoMessage() {}
 
 func (x *MountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1370,7 +1676,7 @@ func (x *MountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsRequest.ProtoReflect.Descriptor instead.
 func (*MountsRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{14}
+	return file_blocks_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MountsRequest) GetId() uint64 {
@@ -1389,7 +1695,7 @@ type MountsResponse struct {
 
 func (x *MountsResponse) Reset() {
 	*x = MountsResponse{}
-	mi := &file_blocks_proto_msgTypes[15]
+	mi := &file_blocks_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1707,7 @@ func (x *MountsResponse) String() string {
 func (*MountsResponse) ProtoMessage() {}
 
 func (x *MountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[15]
+	mi := &file_blocks_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1720,7 @@ func (x *MountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsResponse.ProtoReflect.Descriptor instead.
 func (*MountsResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{15}
+	return file_blocks_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MountsResponse) GetMounts() []*Mount {
@@ -1436,7 +1742,7 @@ type Traffic_File struct {
 
 func (x *Traffic_File) Reset() {
 	*x = Traffic_File{}
-	mi := &file_blocks_proto_msgTypes[16]
+	mi := &file_blocks_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1448,7 +1754,7 @@ func (x *Traffic_File) String() string {
 func (*Traffic_File) ProtoMessage() {}
 
 func (x *Traffic_File) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[16]
+	mi := &file_blocks_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1461,7 +1767,7 @@ func (x *Traffic_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Traffic_File.ProtoReflect.Descriptor instead.
 func (*Traffic_File) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{8, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{12, 0}
 }
 
 func (x *Traffic_File) GetInode() uint64 {
@@ -1503,7 +1809,7 @@ type ShareTable_Root struct {
 
 func (x *ShareTable_Root) Reset() {
 	*x = ShareTable_Root{}
-	mi := &file_blocks_proto_msgTypes[17]
+	mi := &file_blocks_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1515,7 +1821,7 @@ func (x *ShareTable_Root) String() string {
 func (*ShareTable_Root) ProtoMessage() {}
 
 func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[17]
+	mi := &file_blocks_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1528,7 +1834,7 @@ func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable_Root.ProtoReflect.Descriptor instead.
 func (*ShareTable_Root) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{15, 0}
 }
 
 func (x *ShareTable_Root) GetMountId() uint64 {
@@ -1557,7 +1863,7 @@ type ShareTable_Entry struct {
 
 func (x *ShareTable_Entry) Reset() {
 	*x = ShareTable_Entry{}
-	mi := &file_blocks_proto_msgTypes[18]
+	mi := &file_blocks_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1569,7 +1875,7 @@ func (x *ShareTable_Entry) String() string {
 func (*ShareTable_Entry) ProtoMessage() {}
 
 func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[18]
+	mi := &file_blocks_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1582,7 +1888,7 @@ func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable_Entry.ProtoReflect.Descriptor instead.
 func (*ShareTable_Entry) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{11, 1}
+	return file_blocks_proto_rawDescGZIP(), []int{15, 1}
 }
 
 func (x *ShareTable_Entry) GetId() uint64 {
@@ -1618,7 +1924,25 @@ var File_blocks_proto protoreflect.FileDescriptor
 const file_blocks_proto_rawDesc = "" +
 	"\n" +
 	"\fblocks.proto\x12\n" +
-	"forebay.v1\x1a\fcommon.proto\"[\n" +
+	"forebay.v1\x1a\fcommon.proto\"c\n" +
+	"\bStanding\x12\x16\n" +
+	"\x06joined\x18\x01 \x01(\x03R\x06joined\x12\x18\n" +
+	"\asettled\x18\x02 \x01(\x03R\asettled\x12%\n" +
+	"\x0ecapacity_bytes\x18\x03 \x01(\x03R\rcapacityBytes\"\x13\n" +
+	"\x11GetMembersRequest\"\x93\x01\n" +
+	"\aMembers\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x06R\aversion\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\x03R\achanged\x12\x1c\n" +
+	"\tplacement\x18\x03 \x01(\fR\tplacement\x12\x1c\n" +
+	"\tstandings\x18\x04 \x01(\fR\tstandings\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"\xc4\x01\n" +
+	"\x0eMembersSummary\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x06R\aversion\x12\x18\n" +
+	"\achanged\x18\x02 \x01(\x03R\achanged\x12\x18\n" +
+	"\asettled\x18\x03 \x01(\x03R\asettled\x12\x18\n" +
+	"\aworkers\x18\x04 \x01(\x05R\aworkers\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\x120\n" +
+	"\bstanding\x18\x06 \x01(\v2\x14.forebay.v1.StandingR\bstanding\"[\n" +
 	"\x0fHistoryPosition\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x06R\x05epoch\x12\x1a\n" +
@@ -1646,17 +1970,19 @@ const file_blocks_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12 \n" +
 	"\vunpersisted\x18\x04 \x01(\bR\vunpersisted\x12\x16\n" +
-	"\x06pinned\x18\x05 \x01(\bR\x06pinned\"\x83\x01\n" +
+	"\x06pinned\x18\x05 \x01(\bR\x06pinned\"\xb5\x01\n" +
 	"\x0fRegisterRequest\x12.\n" +
 	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12,\n" +
 	"\x05files\x18\x02 \x03(\v2\x16.forebay.v1.CachedFileR\x05files\x12\x12\n" +
-	"\x04last\x18\x03 \x01(\bR\x04last\"\xeb\x01\n" +
+	"\x04last\x18\x03 \x01(\bR\x04last\x120\n" +
+	"\bstanding\x18\x04 \x01(\v2\x14.forebay.v1.StandingR\bstanding\"\xa1\x02\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
 	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\x12.\n" +
 	"\x06shares\x18\x04 \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
-	"\x06filter\x18\x05 \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\"\xdb\x05\n" +
+	"\x06filter\x18\x05 \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\x124\n" +
+	"\amembers\x18\x06 \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\"\xd5\x06\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1676,7 +2002,10 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0eshares_version\x18\x0f \x01(\x06R\rsharesVersion\x12.\n" +
 	"\x06shares\x18\x10 \x03(\v2\x16.forebay.v1.ShareUsageR\x06shares\x12%\n" +
 	"\x0efilter_version\x18\x11 \x01(\x04R\rfilterVersion\x12\x16\n" +
-	"\x06blocks\x18\x12 \x01(\x03R\x06blocks\"\xa7\x02\n" +
+	"\x06blocks\x18\x12 \x01(\x03R\x06blocks\x120\n" +
+	"\bstanding\x18\x13 \x01(\v2\x14.forebay.v1.StandingR\bstanding\x12\x14\n" +
+	"\x05empty\x18\x14 \x01(\bR\x05empty\x120\n" +
+	"\bhandover\x18\x15 \x01(\v2\x14.forebay.v1.HandoverR\bhandover\"\xa7\x02\n" +
 	"\aTraffic\x12\x1f\n" +
 	"\vinterval_ns\x18\x01 \x01(\x03R\n" +
 	"intervalNs\x12\x1f\n" +
@@ -1696,7 +2025,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\xe1\x03\n" +
+	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\x97\x04\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
@@ -1710,7 +2039,8 @@ const file_blocks_proto_rawDesc = "" +
 	"\rmore_commands\x18\n" +
 	" \x01(\bR\fmoreCommands\x12.\n" +
 	"\x06shares\x18\v \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
-	"\x06filter\x18\f \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\"\x9a\x02\n" +
+	"\x06filter\x18\f \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\x124\n" +
+	"\amembers\x18\r \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\"\x9a\x02\n" +
 	"\n" +
 	"ShareTable\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x06R\aversion\x126\n" +
@@ -1766,12 +2096,14 @@ const file_blocks_proto_rawDesc = "" +
 	"\rMountsRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\";\n" +
 	"\x0eMountsResponse\x12)\n" +
-	"\x06mounts\x18\x01 \x03(\v2\x11.forebay.v1.MountR\x06mounts2\xa5\x02\n" +
+	"\x06mounts\x18\x01 \x03(\v2\x11.forebay.v1.MountR\x06mounts2\xe7\x02\n" +
 	"\x06Blocks\x12E\n" +
 	"\bIdentify\x12\x1b.forebay.v1.IdentifyRequest\x1a\x1c.forebay.v1.IdentifyResponse\x12I\n" +
 	"\bRegister\x12\x1b.forebay.v1.RegisterRequest\x1a\x1c.forebay.v1.RegisterResponse(\x010\x01\x12H\n" +
 	"\tHeartbeat\x12\x1c.forebay.v1.HeartbeatRequest\x1a\x1d.forebay.v1.HeartbeatResponse\x12?\n" +
-	"\x06Mounts\x12\x19.forebay.v1.MountsRequest\x1a\x1a.forebay.v1.MountsResponseB=\n" +
+	"\x06Mounts\x12\x19.forebay.v1.MountsRequest\x1a\x1a.forebay.v1.MountsResponse\x12@\n" +
+	"\n" +
+	"GetMembers\x12\x1d.forebay.v1.GetMembersRequest\x1a\x13.forebay.v1.MembersB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (
@@ -1787,82 +2119,95 @@ func file_blocks_proto_rawDescGZIP() []byte {
 }
 
 var file_blocks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_blocks_proto_goTypes = []any{
 	(WorkerCommand_Action)(0), // 0: forebay.v1.WorkerCommand.Action
-	(*HistoryPosition)(nil),   // 1: forebay.v1.HistoryPosition
-	(*IdentifyRequest)(nil),   // 2: forebay.v1.IdentifyRequest
-	(*IdentifyResponse)(nil),  // 3: forebay.v1.IdentifyResponse
-	(*ReportFilter)(nil),      // 4: forebay.v1.ReportFilter
-	(*CachedFile)(nil),        // 5: forebay.v1.CachedFile
-	(*RegisterRequest)(nil),   // 6: forebay.v1.RegisterRequest
-	(*RegisterResponse)(nil),  // 7: forebay.v1.RegisterResponse
-	(*HeartbeatRequest)(nil),  // 8: forebay.v1.HeartbeatRequest
-	(*Traffic)(nil),           // 9: forebay.v1.Traffic
-	(*FileReads)(nil),         // 10: forebay.v1.FileReads
-	(*HeartbeatResponse)(nil), // 11: forebay.v1.HeartbeatResponse
-	(*ShareTable)(nil),        // 12: forebay.v1.ShareTable
-	(*WorkerCommand)(nil),     // 13: forebay.v1.WorkerCommand
-	(*PersistResult)(nil),     // 14: forebay.v1.PersistResult
-	(*MountsRequest)(nil),     // 15: forebay.v1.MountsRequest
-	(*MountsResponse)(nil),    // 16: forebay.v1.MountsResponse
-	(*Traffic_File)(nil),      // 17: forebay.v1.Traffic.File
-	(*ShareTable_Root)(nil),   // 18: forebay.v1.ShareTable.Root
-	(*ShareTable_Entry)(nil),  // 19: forebay.v1.ShareTable.Entry
-	(*WorkerInfo)(nil),        // 20: forebay.v1.WorkerInfo
-	(*Cluster)(nil),           // 21: forebay.v1.Cluster
-	(*Error)(nil),             // 22: forebay.v1.Error
-	(*TierInfo)(nil),          // 23: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 24: forebay.v1.FileAccess
-	(*ShareUsage)(nil),        // 25: forebay.v1.ShareUsage
-	(*PreparedWrite)(nil),     // 26: forebay.v1.PreparedWrite
-	(*Mount)(nil),             // 27: forebay.v1.Mount
+	(*Standing)(nil),          // 1: forebay.v1.Standing
+	(*GetMembersRequest)(nil), // 2: forebay.v1.GetMembersRequest
+	(*Members)(nil),           // 3: forebay.v1.Members
+	(*MembersSummary)(nil),    // 4: forebay.v1.MembersSummary
+	(*HistoryPosition)(nil),   // 5: forebay.v1.HistoryPosition
+	(*IdentifyRequest)(nil),   // 6: forebay.v1.IdentifyRequest
+	(*IdentifyResponse)(nil),  // 7: forebay.v1.IdentifyResponse
+	(*ReportFilter)(nil),      // 8: forebay.v1.ReportFilter
+	(*CachedFile)(nil),        // 9: forebay.v1.CachedFile
+	(*RegisterRequest)(nil),   // 10: forebay.v1.RegisterRequest
+	(*RegisterResponse)(nil),  // 11: forebay.v1.RegisterResponse
+	(*HeartbeatRequest)(nil),  // 12: forebay.v1.HeartbeatRequest
+	(*Traffic)(nil),           // 13: forebay.v1.Traffic
+	(*FileReads)(nil),         // 14: forebay.v1.FileReads
+	(*HeartbeatResponse)(nil), // 15: forebay.v1.HeartbeatResponse
+	(*ShareTable)(nil),        // 16: forebay.v1.ShareTable
+	(*WorkerCommand)(nil),     // 17: forebay.v1.WorkerCommand
+	(*PersistResult)(nil),     // 18: forebay.v1.PersistResult
+	(*MountsRequest)(nil),     // 19: forebay.v1.MountsRequest
+	(*MountsResponse)(nil),    // 20: forebay.v1.MountsResponse
+	(*Traffic_File)(nil),      // 21: forebay.v1.Traffic.File
+	(*ShareTable_Root)(nil),   // 22: forebay.v1.ShareTable.Root
+	(*ShareTable_Entry)(nil),  // 23: forebay.v1.ShareTable.Entry
+	(*WorkerInfo)(nil),        // 24: forebay.v1.WorkerInfo
+	(*Cluster)(nil),           // 25: forebay.v1.Cluster
+	(*Error)(nil),             // 26: forebay.v1.Error
+	(*TierInfo)(nil),          // 27: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 28: forebay.v1.FileAccess
+	(*ShareUsage)(nil),        // 29: forebay.v1.ShareUsage
+	(*Handover)(nil),          // 30: forebay.v1.Handover
+	(*PreparedWrite)(nil),     // 31: forebay.v1.PreparedWrite
+	(*Mount)(nil),             // 32: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
-	20, // 0: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
-	21, // 1: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
-	1,  // 2: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
-	22, // 3: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
-	21, // 4: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
-	1,  // 5: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
-	4,  // 6: forebay.v1.ReportFilter.derived:type_name -> forebay.v1.ReportFilter
-	20, // 7: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
-	5,  // 8: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
-	13, // 9: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	12, // 10: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
-	4,  // 11: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
-	23, // 12: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	5,  // 13: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
-	5,  // 14: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	14, // 15: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	10, // 16: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
-	24, // 17: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	9,  // 18: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
-	25, // 19: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
-	17, // 20: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
-	13, // 21: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	1,  // 22: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	12, // 23: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
-	4,  // 24: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
-	19, // 25: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
-	0,  // 26: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	22, // 27: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	26, // 28: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
-	27, // 29: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	18, // 30: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
-	2,  // 31: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	6,  // 32: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	8,  // 33: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	15, // 34: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	3,  // 35: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	7,  // 36: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	11, // 37: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	16, // 38: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	35, // [35:39] is the sub-list for method output_type
-	31, // [31:35] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	1,  // 0: forebay.v1.MembersSummary.standing:type_name -> forebay.v1.Standing
+	24, // 1: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
+	25, // 2: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
+	5,  // 3: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
+	26, // 4: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
+	25, // 5: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
+	5,  // 6: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
+	8,  // 7: forebay.v1.ReportFilter.derived:type_name -> forebay.v1.ReportFilter
+	24, // 8: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	9,  // 9: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
+	1,  // 10: forebay.v1.RegisterRequest.standing:type_name -> forebay.v1.Standing
+	17, // 11: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	16, // 12: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
+	8,  // 13: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
+	4,  // 14: forebay.v1.RegisterResponse.members:type_name -> forebay.v1.MembersSummary
+	27, // 15: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	9,  // 16: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
+	9,  // 17: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
+	18, // 18: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	14, // 19: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
+	28, // 20: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	13, // 21: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	29, // 22: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
+	1,  // 23: forebay.v1.HeartbeatRequest.standing:type_name -> forebay.v1.Standing
+	30, // 24: forebay.v1.HeartbeatRequest.handover:type_name -> forebay.v1.Handover
+	21, // 25: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	17, // 26: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	5,  // 27: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	16, // 28: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
+	8,  // 29: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
+	4,  // 30: forebay.v1.HeartbeatResponse.members:type_name -> forebay.v1.MembersSummary
+	23, // 31: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
+	0,  // 32: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	26, // 33: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	31, // 34: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	32, // 35: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	22, // 36: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
+	6,  // 37: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	10, // 38: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	12, // 39: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	19, // 40: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	2,  // 41: forebay.v1.Blocks.GetMembers:input_type -> forebay.v1.GetMembersRequest
+	7,  // 42: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	11, // 43: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	15, // 44: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	20, // 45: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	3,  // 46: forebay.v1.Blocks.GetMembers:output_type -> forebay.v1.Members
+	42, // [42:47] is the sub-list for method output_type
+	37, // [37:42] is the sub-list for method input_type
+	37, // [37:37] is the sub-list for extension type_name
+	37, // [37:37] is the sub-list for extension extendee
+	0,  // [0:37] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }
@@ -1877,7 +2222,7 @@ func file_blocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_blocks_proto_rawDesc), len(file_blocks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   19,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,10 +19,11 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Blocks_Identify_FullMethodName  = "/forebay.v1.Blocks/Identify"
-	Blocks_Register_FullMethodName  = "/forebay.v1.Blocks/Register"
-	Blocks_Heartbeat_FullMethodName = "/forebay.v1.Blocks/Heartbeat"
-	Blocks_Mounts_FullMethodName    = "/forebay.v1.Blocks/Mounts"
+	Blocks_Identify_FullMethodName   = "/forebay.v1.Blocks/Identify"
+	Blocks_Register_FullMethodName   = "/forebay.v1.Blocks/Register"
+	Blocks_Heartbeat_FullMethodName  = "/forebay.v1.Blocks/Heartbeat"
+	Blocks_Mounts_FullMethodName     = "/forebay.v1.Blocks/Mounts"
+	Blocks_GetMembers_FullMethodName = "/forebay.v1.Blocks/GetMembers"
 )
 
 // BlocksClient is the client API for Blocks service.
@@ -40,6 +41,8 @@ type BlocksClient interface {
 	Heartbeat(ctx context.Context, in *HeartbeatRequest, opts ...grpc.CallOption) (*HeartbeatResponse, error)
 	// Mounts returns the mount table, including its secrets.
 	Mounts(ctx context.Context, in *MountsRequest, opts ...grpc.CallOption) (*MountsResponse, error)
+	// GetMembers returns the placement, and the Standing of each worker in it.
+	GetMembers(ctx context.Context, in *GetMembersRequest, opts ...grpc.CallOption) (*Members, error)
 }
 
 type blocksClient struct {
@@ -93,6 +96,16 @@ func (c *blocksClient) Mounts(ctx context.Context, in *MountsRequest, opts ...gr
 	return out, nil
 }
 
+func (c *blocksClient) GetMembers(ctx context.Context, in *GetMembersRequest, opts ...grpc.CallOption) (*Members, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Members)
+	err := c.cc.Invoke(ctx, Blocks_GetMembers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // BlocksServer is the server API for Blocks service.
 // All implementations must embed UnimplementedBlocksServer
 // for forward compatibility.
@@ -108,6 +121,8 @@ type BlocksServer interface {
 	Heartbeat(context.Context, *HeartbeatRequest) (*HeartbeatResponse, error)
 	// Mounts returns the mount table, including its secrets.
 	Mounts(context.Context, *MountsRequest) (*MountsResponse, error)
+	// GetMembers returns the placement, and the Standing of each worker in it.
+	GetMembers(context.Context, *GetMembersRequest) (*Members, error)
 	mustEmbedUnimplementedBlocksServer()
 }
 
@@ -129,6 +144,9 @@ func (UnimplementedBlocksServer) Heartbeat(context.Context, *HeartbeatRequest) (
 }
 func (UnimplementedBlocksServer) Mounts(context.Context, *MountsRequest) (*MountsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Mounts not implemented")
+}
+func (UnimplementedBlocksServer) GetMembers(context.Context, *GetMembersRequest) (*Members, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetMembers not implemented")
 }
 func (UnimplementedBlocksServer) mustEmbedUnimplementedBlocksServer() {}
 func (UnimplementedBlocksServer) testEmbeddedByValue()                {}
@@ -212,6 +230,24 @@ func _Blocks_Mounts_Handler(srv interface{}, ctx context.Context, dec func(inter
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Blocks_GetMembers_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetMembersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(BlocksServer).GetMembers(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Blocks_GetMembers_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(BlocksServer).GetMembers(ctx, req.(*GetMembersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Blocks_ServiceDesc is the grpc.ServiceDesc for Blocks service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -230,6 +266,10 @@ var Blocks_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Mounts",
 			Handler:    _Blocks_Mounts_Handler,
+		},
+		{
+			MethodName: "GetMembers",
+			Handler:    _Blocks_GetMembers_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -1808,6 +1808,67 @@ func (x *ShareUsage) GetExhausted() bool {
 	return false
 }
 
+// Handover is the progress of a decommissioning worker in giving its cached blocks to the others.
+type Handover struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	Done            bool                   `protobuf:"varint,1,opt,name=done,proto3" json:"done,omitempty"`
+	RemainingBlocks int64                  `protobuf:"varint,2,opt,name=remaining_blocks,json=remainingBlocks,proto3" json:"remaining_blocks,omitempty"`
+	SkippedBlocks   int64                  `protobuf:"varint,3,opt,name=skipped_blocks,json=skippedBlocks,proto3" json:"skipped_blocks,omitempty"` // the other workers had no room for them, or failed
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *Handover) Reset() {
+	*x = Handover{}
+	mi := &file_common_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Handover) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Handover) ProtoMessage() {}
+
+func (x *Handover) ProtoReflect() protoreflect.Message {
+	mi := &file_common_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Handover.ProtoReflect.Descriptor instead.
+func (*Handover) Descriptor() ([]byte, []int) {
+	return file_common_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *Handover) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *Handover) GetRemainingBlocks() int64 {
+	if x != nil {
+		return x.RemainingBlocks
+	}
+	return 0
+}
+
+func (x *Handover) GetSkippedBlocks() int64 {
+	if x != nil {
+		return x.SkippedBlocks
+	}
+	return 0
+}
+
 type Diagnostics_Setting struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -1820,7 +1881,7 @@ type Diagnostics_Setting struct {
 
 func (x *Diagnostics_Setting) Reset() {
 	*x = Diagnostics_Setting{}
-	mi := &file_common_proto_msgTypes[18]
+	mi := &file_common_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1832,7 +1893,7 @@ func (x *Diagnostics_Setting) String() string {
 func (*Diagnostics_Setting) ProtoMessage() {}
 
 func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_common_proto_msgTypes[18]
+	mi := &file_common_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2034,7 +2095,11 @@ const file_common_proto_rawDesc = "" +
 	"\thit_bytes\x18\a \x01(\x03R\bhitBytes\x12\x1d\n" +
 	"\n" +
 	"miss_bytes\x18\b \x01(\x03R\tmissBytes\x12\x1c\n" +
-	"\texhausted\x18\t \x01(\bR\texhausted*e\n" +
+	"\texhausted\x18\t \x01(\bR\texhausted\"p\n" +
+	"\bHandover\x12\x12\n" +
+	"\x04done\x18\x01 \x01(\bR\x04done\x12)\n" +
+	"\x10remaining_blocks\x18\x02 \x01(\x03R\x0fremainingBlocks\x12%\n" +
+	"\x0eskipped_blocks\x18\x03 \x01(\x03R\rskippedBlocks*e\n" +
 	"\bFileType\x12\x12\n" +
 	"\x0eFILE_TYPE_FILE\x10\x00\x12\x17\n" +
 	"\x13FILE_TYPE_DIRECTORY\x10\x01\x12\x15\n" +
@@ -2100,7 +2165,7 @@ func file_common_proto_rawDescGZIP() []byte {
 }
 
 var file_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
+var file_common_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_common_proto_goTypes = []any{
 	(FileType)(0),                 // 0: forebay.v1.FileType
 	(ReadType)(0),                 // 1: forebay.v1.ReadType
@@ -2124,9 +2189,10 @@ var file_common_proto_goTypes = []any{
 	(*Diagnostics)(nil),           // 19: forebay.v1.Diagnostics
 	(*PreparedWrite)(nil),         // 20: forebay.v1.PreparedWrite
 	(*ShareUsage)(nil),            // 21: forebay.v1.ShareUsage
-	nil,                           // 22: forebay.v1.FileStatus.XattrEntry
-	nil,                           // 23: forebay.v1.Mount.OptionsEntry
-	(*Diagnostics_Setting)(nil),   // 24: forebay.v1.Diagnostics.Setting
+	(*Handover)(nil),              // 22: forebay.v1.Handover
+	nil,                           // 23: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 24: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 25: forebay.v1.Diagnostics.Setting
 }
 var file_common_proto_depIdxs = []int32{
 	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
@@ -2134,12 +2200,12 @@ var file_common_proto_depIdxs = []int32{
 	0,  // 2: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 3: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
 	4,  // 4: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
-	22, // 5: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	23, // 5: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
 	10, // 6: forebay.v1.FileStatus.snapshot:type_name -> forebay.v1.SnapshotEntry
 	12, // 7: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	23, // 8: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	24, // 8: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
 	16, // 9: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	24, // 10: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	25, // 10: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
 	11, // [11:11] is the sub-list for method output_type
 	11, // [11:11] is the sub-list for method input_type
 	11, // [11:11] is the sub-list for extension type_name
@@ -2158,7 +2224,7 @@ func file_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_common_proto_rawDesc), len(file_common_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   19,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

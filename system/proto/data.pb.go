@@ -1333,6 +1333,155 @@ func (x *JoinBroadcastResponse) GetAncestors() []string {
 	return nil
 }
 
+type OfferBlocksRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Address       string                 `protobuf:"bytes,1,opt,name=address,proto3" json:"address,omitempty"` // the caller's
+	Blocks        []*OfferedBlock        `protobuf:"bytes,2,rep,name=blocks,proto3" json:"blocks,omitempty"`   // at most 256
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferBlocksRequest) Reset() {
+	*x = OfferBlocksRequest{}
+	mi := &file_data_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferBlocksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferBlocksRequest) ProtoMessage() {}
+
+func (x *OfferBlocksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferBlocksRequest.ProtoReflect.Descriptor instead.
+func (*OfferBlocksRequest) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *OfferBlocksRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *OfferBlocksRequest) GetBlocks() []*OfferedBlock {
+	if x != nil {
+		return x.Blocks
+	}
+	return nil
+}
+
+type OfferedBlock struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// It has no token and no fingerprint, and only the directory of its ufs_path is right.
+	File          *FileRef `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Ranges        []*Range `protobuf:"bytes,2,rep,name=ranges,proto3" json:"ranges,omitempty"` // cached parts of one block; at most 64, with 64 MiB in all
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferedBlock) Reset() {
+	*x = OfferedBlock{}
+	mi := &file_data_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferedBlock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferedBlock) ProtoMessage() {}
+
+func (x *OfferedBlock) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferedBlock.ProtoReflect.Descriptor instead.
+func (*OfferedBlock) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *OfferedBlock) GetFile() *FileRef {
+	if x != nil {
+		return x.File
+	}
+	return nil
+}
+
+func (x *OfferedBlock) GetRanges() []*Range {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+type OfferBlocksResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Results       []*PrefetchResult      `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"` // in request order; RESOURCE_EXHAUSTED if there is no room
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferBlocksResponse) Reset() {
+	*x = OfferBlocksResponse{}
+	mi := &file_data_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferBlocksResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferBlocksResponse) ProtoMessage() {}
+
+func (x *OfferBlocksResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_data_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferBlocksResponse.ProtoReflect.Descriptor instead.
+func (*OfferBlocksResponse) Descriptor() ([]byte, []int) {
+	return file_data_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *OfferBlocksResponse) GetResults() []*PrefetchResult {
+	if x != nil {
+		return x.Results
+	}
+	return nil
+}
+
 type ReadFilesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256, with 8 MiB in all
@@ -1345,7 +1494,7 @@ type ReadFilesRequest struct {
 
 func (x *ReadFilesRequest) Reset() {
 	*x = ReadFilesRequest{}
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1357,7 +1506,7 @@ func (x *ReadFilesRequest) String() string {
 func (*ReadFilesRequest) ProtoMessage() {}
 
 func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[18]
+	mi := &file_data_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1370,7 +1519,7 @@ func (x *ReadFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesRequest.ProtoReflect.Descriptor instead.
 func (*ReadFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{18}
+	return file_data_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReadFilesRequest) GetFiles() []*FileRef {
@@ -1410,7 +1559,7 @@ type ReadFilesResponse struct {
 
 func (x *ReadFilesResponse) Reset() {
 	*x = ReadFilesResponse{}
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1571,7 @@ func (x *ReadFilesResponse) String() string {
 func (*ReadFilesResponse) ProtoMessage() {}
 
 func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[19]
+	mi := &file_data_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1584,7 @@ func (x *ReadFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadFilesResponse.ProtoReflect.Descriptor instead.
 func (*ReadFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{19}
+	return file_data_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ReadFilesResponse) GetFiles() []*FileData {
@@ -1458,7 +1607,7 @@ type FileData struct {
 
 func (x *FileData) Reset() {
 	*x = FileData{}
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1619,7 @@ func (x *FileData) String() string {
 func (*FileData) ProtoMessage() {}
 
 func (x *FileData) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[20]
+	mi := &file_data_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1632,7 @@ func (x *FileData) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileData.ProtoReflect.Descriptor instead.
 func (*FileData) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{20}
+	return file_data_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *FileData) GetError() *Error {
@@ -1541,7 +1690,7 @@ type WriteRequest struct {
 
 func (x *WriteRequest) Reset() {
 	*x = WriteRequest{}
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1702,7 @@ func (x *WriteRequest) String() string {
 func (*WriteRequest) ProtoMessage() {}
 
 func (x *WriteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[21]
+	mi := &file_data_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1715,7 @@ func (x *WriteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRequest.ProtoReflect.Descriptor instead.
 func (*WriteRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{21}
+	return file_data_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WriteRequest) GetHeader() *WriteHeader {
@@ -1630,7 +1779,7 @@ type WriteHeader struct {
 
 func (x *WriteHeader) Reset() {
 	*x = WriteHeader{}
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1642,7 +1791,7 @@ func (x *WriteHeader) String() string {
 func (*WriteHeader) ProtoMessage() {}
 
 func (x *WriteHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[22]
+	mi := &file_data_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1655,7 +1804,7 @@ func (x *WriteHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteHeader.ProtoReflect.Descriptor instead.
 func (*WriteHeader) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{22}
+	return file_data_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WriteHeader) GetFile() *FileRef {
@@ -1698,7 +1847,7 @@ type SourceRange struct {
 
 func (x *SourceRange) Reset() {
 	*x = SourceRange{}
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1710,7 +1859,7 @@ func (x *SourceRange) String() string {
 func (*SourceRange) ProtoMessage() {}
 
 func (x *SourceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[23]
+	mi := &file_data_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1723,7 +1872,7 @@ func (x *SourceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
 func (*SourceRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{23}
+	return file_data_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *SourceRange) GetFile() *FileRef {
@@ -1758,7 +1907,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1770,7 +1919,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[24]
+	mi := &file_data_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1783,7 +1932,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{24}
+	return file_data_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -1835,7 +1984,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1996,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[25]
+	mi := &file_data_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +2009,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{25}
+	return file_data_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CommitRequest) GetPrepared() uint64 {
@@ -1954,7 +2103,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1966,7 +2115,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[26]
+	mi := &file_data_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1979,7 +2128,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{26}
+	return file_data_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CommitResponse) GetCommitted() *StoredObject {
@@ -2038,7 +2187,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2199,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[27]
+	mi := &file_data_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2212,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{27}
+	return file_data_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *StoredObject) GetFingerprint() string {
@@ -2103,7 +2252,7 @@ type FindBlocksRequest struct {
 
 func (x *FindBlocksRequest) Reset() {
 	*x = FindBlocksRequest{}
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2115,7 +2264,7 @@ func (x *FindBlocksRequest) String() string {
 func (*FindBlocksRequest) ProtoMessage() {}
 
 func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[28]
+	mi := &file_data_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2128,7 +2277,7 @@ func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28}
+	return file_data_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FindBlocksRequest) GetFiles() []*FindBlocksRequest_File {
@@ -2147,7 +2296,7 @@ type FindBlocksResponse struct {
 
 func (x *FindBlocksResponse) Reset() {
 	*x = FindBlocksResponse{}
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2159,7 +2308,7 @@ func (x *FindBlocksResponse) String() string {
 func (*FindBlocksResponse) ProtoMessage() {}
 
 func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[29]
+	mi := &file_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2172,7 +2321,7 @@ func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29}
+	return file_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *FindBlocksResponse) GetFiles() []*FindBlocksResponse_File {
@@ -2191,7 +2340,7 @@ type FreeFilesRequest struct {
 
 func (x *FreeFilesRequest) Reset() {
 	*x = FreeFilesRequest{}
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2203,7 +2352,7 @@ func (x *FreeFilesRequest) String() string {
 func (*FreeFilesRequest) ProtoMessage() {}
 
 func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[30]
+	mi := &file_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2216,7 +2365,7 @@ func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30}
+	return file_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FreeFilesRequest) GetFiles() []*FreeFilesRequest_File {
@@ -2234,7 +2383,7 @@ type FreeFilesResponse struct {
 
 func (x *FreeFilesResponse) Reset() {
 	*x = FreeFilesResponse{}
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2395,7 @@ func (x *FreeFilesResponse) String() string {
 func (*FreeFilesResponse) ProtoMessage() {}
 
 func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[31]
+	mi := &file_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2408,7 @@ func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesResponse.ProtoReflect.Descriptor instead.
 func (*FreeFilesResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{31}
+	return file_data_proto_rawDescGZIP(), []int{34}
 }
 
 type CheckRequest struct {
@@ -2273,7 +2422,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2285,7 +2434,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[32]
+	mi := &file_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2298,7 +2447,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{32}
+	return file_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -2336,7 +2485,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2348,7 +2497,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[33]
+	mi := &file_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2361,7 +2510,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{33}
+	return file_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -2420,7 +2569,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2432,7 +2581,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[34]
+	mi := &file_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2445,7 +2594,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{34}
+	return file_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *OpenLocalRequest) GetReads() []*LocalRead {
@@ -2480,7 +2629,7 @@ type LocalRead struct {
 
 func (x *LocalRead) Reset() {
 	*x = LocalRead{}
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2641,7 @@ func (x *LocalRead) String() string {
 func (*LocalRead) ProtoMessage() {}
 
 func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[35]
+	mi := &file_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2654,7 @@ func (x *LocalRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
 func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{35}
+	return file_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LocalRead) GetFile() *FileRef {
@@ -2532,7 +2681,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2544,7 +2693,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[36]
+	mi := &file_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2557,7 +2706,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{36}
+	return file_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
@@ -2592,7 +2741,7 @@ type LocalExtent struct {
 
 func (x *LocalExtent) Reset() {
 	*x = LocalExtent{}
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2604,7 +2753,7 @@ func (x *LocalExtent) String() string {
 func (*LocalExtent) ProtoMessage() {}
 
 func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[37]
+	mi := &file_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2617,7 +2766,7 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
 func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{37}
+	return file_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LocalExtent) GetPath() string {
@@ -2686,7 +2835,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2698,7 +2847,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[38]
+	mi := &file_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2711,7 +2860,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{38}
+	return file_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -2743,7 +2892,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +2904,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[39]
+	mi := &file_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +2917,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{39}
+	return file_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -2817,7 +2966,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2829,7 +2978,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[40]
+	mi := &file_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2842,7 +2991,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{40}
+	return file_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
@@ -2862,7 +3011,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2874,7 +3023,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[41]
+	mi := &file_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2887,7 +3036,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{41}
+	return file_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -2914,7 +3063,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2926,7 +3075,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[42]
+	mi := &file_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2939,7 +3088,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{42}
+	return file_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -2966,7 +3115,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2978,7 +3127,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[43]
+	mi := &file_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2991,7 +3140,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{43}
+	return file_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -3013,13 +3162,14 @@ type PrefetchRange struct {
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
 	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	Holders       []string               `protobuf:"bytes,4,rep,name=holders,proto3" json:"holders,omitempty"` // the IDs of workers to copy the range from; the first 3 are tried
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3031,7 +3181,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[44]
+	mi := &file_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3044,7 +3194,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{44}
+	return file_data_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -3068,6 +3218,13 @@ func (x *PrefetchRange) GetLength() int64 {
 	return 0
 }
 
+func (x *PrefetchRange) GetHolders() []string {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
 type PrefetchResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Results       []*PrefetchResult      `protobuf:"bytes,1,rep,name=results,proto3" json:"results,omitempty"` // one for each range, in request order
@@ -3077,7 +3234,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3089,7 +3246,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[45]
+	mi := &file_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3102,7 +3259,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{45}
+	return file_data_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -3122,7 +3279,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3134,7 +3291,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[46]
+	mi := &file_data_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3147,7 +3304,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{46}
+	return file_data_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -3178,7 +3335,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_data_proto_msgTypes[47]
+	mi := &file_data_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3190,7 +3347,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[47]
+	mi := &file_data_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3203,7 +3360,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{47}
+	return file_data_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -3244,7 +3401,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_data_proto_msgTypes[48]
+	mi := &file_data_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +3413,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[48]
+	mi := &file_data_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3269,7 +3426,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{48}
+	return file_data_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -3295,7 +3452,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_data_proto_msgTypes[49]
+	mi := &file_data_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3307,7 +3464,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[49]
+	mi := &file_data_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3320,7 +3477,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{49}
+	return file_data_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -3342,7 +3499,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_data_proto_msgTypes[50]
+	mi := &file_data_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3354,7 +3511,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[50]
+	mi := &file_data_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3367,7 +3524,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{50}
+	return file_data_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -3408,7 +3565,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_data_proto_msgTypes[51]
+	mi := &file_data_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3420,7 +3577,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[51]
+	mi := &file_data_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3433,7 +3590,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{51}
+	return file_data_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -3463,7 +3620,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_data_proto_msgTypes[52]
+	mi := &file_data_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +3632,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[52]
+	mi := &file_data_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +3645,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{52}
+	return file_data_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3538,7 +3695,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_data_proto_msgTypes[53]
+	mi := &file_data_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3550,7 +3707,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[53]
+	mi := &file_data_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3720,7 @@ func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{28, 0}
+	return file_data_proto_rawDescGZIP(), []int{31, 0}
 }
 
 func (x *FindBlocksRequest_File) GetInode() uint64 {
@@ -3604,7 +3761,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_data_proto_msgTypes[54]
+	mi := &file_data_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3616,7 +3773,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[54]
+	mi := &file_data_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3629,7 +3786,7 @@ func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{29, 0}
+	return file_data_proto_rawDescGZIP(), []int{32, 0}
 }
 
 func (x *FindBlocksResponse_File) GetPosition() uint32 {
@@ -3656,7 +3813,7 @@ type FreeFilesRequest_File struct {
 
 func (x *FreeFilesRequest_File) Reset() {
 	*x = FreeFilesRequest_File{}
-	mi := &file_data_proto_msgTypes[55]
+	mi := &file_data_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3825,7 @@ func (x *FreeFilesRequest_File) String() string {
 func (*FreeFilesRequest_File) ProtoMessage() {}
 
 func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_data_proto_msgTypes[55]
+	mi := &file_data_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3838,7 @@ func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest_File.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest_File) Descriptor() ([]byte, []int) {
-	return file_data_proto_rawDescGZIP(), []int{30, 0}
+	return file_data_proto_rawDescGZIP(), []int{33, 0}
 }
 
 func (x *FreeFilesRequest_File) GetInode() uint64 {
@@ -3795,7 +3952,15 @@ const file_data_proto_rawDesc = "" +
 	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x12\n" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\"5\n" +
 	"\x15JoinBroadcastResponse\x12\x1c\n" +
-	"\tancestors\x18\x01 \x03(\tR\tancestors\"\xbd\x01\n" +
+	"\tancestors\x18\x01 \x03(\tR\tancestors\"`\n" +
+	"\x12OfferBlocksRequest\x12\x18\n" +
+	"\aaddress\x18\x01 \x01(\tR\aaddress\x120\n" +
+	"\x06blocks\x18\x02 \x03(\v2\x18.forebay.v1.OfferedBlockR\x06blocks\"b\n" +
+	"\fOfferedBlock\x12'\n" +
+	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12)\n" +
+	"\x06ranges\x18\x02 \x03(\v2\x11.forebay.v1.RangeR\x06ranges\"K\n" +
+	"\x13OfferBlocksResponse\x124\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"\xbd\x01\n" +
 	"\x10ReadFilesRequest\x12)\n" +
 	"\x05files\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05files\x121\n" +
 	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
@@ -3929,11 +4094,12 @@ const file_data_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\"x\n" +
 	"\x0fPrefetchRequest\x121\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x19.forebay.v1.PrefetchRangeR\x06ranges\x122\n" +
-	"\x06reason\x18\x02 \x01(\x0e2\x1a.forebay.v1.PrefetchReasonR\x06reason\"h\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x1a.forebay.v1.PrefetchReasonR\x06reason\"\x82\x01\n" +
 	"\rPrefetchRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
-	"\x06length\x18\x03 \x01(\x03R\x06length\"H\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
+	"\aholders\x18\x04 \x03(\tR\aholders\"H\n" +
 	"\x10PrefetchResponse\x124\n" +
 	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"^\n" +
 	"\x0ePrefetchResult\x12#\n" +
@@ -3972,12 +4138,13 @@ const file_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xae\v\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xfe\v\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12I\n" +
 	"\vReadForPeer\x12\x1e.forebay.v1.ReadForPeerRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12T\n" +
-	"\rJoinBroadcast\x12 .forebay.v1.JoinBroadcastRequest\x1a!.forebay.v1.JoinBroadcastResponse\x12>\n" +
+	"\rJoinBroadcast\x12 .forebay.v1.JoinBroadcastRequest\x1a!.forebay.v1.JoinBroadcastResponse\x12N\n" +
+	"\vOfferBlocks\x12\x1e.forebay.v1.OfferBlocksRequest\x1a\x1f.forebay.v1.OfferBlocksResponse\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12?\n" +
 	"\x06Commit\x12\x19.forebay.v1.CommitRequest\x1a\x1a.forebay.v1.CommitResponse\x12K\n" +
 	"\n" +
@@ -4011,7 +4178,7 @@ func file_data_proto_rawDescGZIP() []byte {
 }
 
 var file_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_data_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -4033,144 +4200,153 @@ var file_data_proto_goTypes = []any{
 	(*ReadForPeerRequest)(nil),        // 17: forebay.v1.ReadForPeerRequest
 	(*JoinBroadcastRequest)(nil),      // 18: forebay.v1.JoinBroadcastRequest
 	(*JoinBroadcastResponse)(nil),     // 19: forebay.v1.JoinBroadcastResponse
-	(*ReadFilesRequest)(nil),          // 20: forebay.v1.ReadFilesRequest
-	(*ReadFilesResponse)(nil),         // 21: forebay.v1.ReadFilesResponse
-	(*FileData)(nil),                  // 22: forebay.v1.FileData
-	(*WriteRequest)(nil),              // 23: forebay.v1.WriteRequest
-	(*WriteHeader)(nil),               // 24: forebay.v1.WriteHeader
-	(*SourceRange)(nil),               // 25: forebay.v1.SourceRange
-	(*WriteResponse)(nil),             // 26: forebay.v1.WriteResponse
-	(*CommitRequest)(nil),             // 27: forebay.v1.CommitRequest
-	(*CommitResponse)(nil),            // 28: forebay.v1.CommitResponse
-	(*StoredObject)(nil),              // 29: forebay.v1.StoredObject
-	(*FindBlocksRequest)(nil),         // 30: forebay.v1.FindBlocksRequest
-	(*FindBlocksResponse)(nil),        // 31: forebay.v1.FindBlocksResponse
-	(*FreeFilesRequest)(nil),          // 32: forebay.v1.FreeFilesRequest
-	(*FreeFilesResponse)(nil),         // 33: forebay.v1.FreeFilesResponse
-	(*CheckRequest)(nil),              // 34: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 35: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 36: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 37: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 38: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 39: forebay.v1.LocalExtent
-	(*ReportLocalReadsRequest)(nil),   // 40: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 41: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 42: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 43: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 44: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 45: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 46: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 47: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 48: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 49: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 50: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 51: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 52: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 53: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 54: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 55: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 56: forebay.v1.FindBlocksResponse.File
-	(*FreeFilesRequest_File)(nil),     // 57: forebay.v1.FreeFilesRequest.File
-	(*Cluster)(nil),                   // 58: forebay.v1.Cluster
-	(ReadType)(0),                     // 59: forebay.v1.ReadType
-	(*Error)(nil),                     // 60: forebay.v1.Error
-	(WriteType)(0),                    // 61: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 62: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 63: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 64: forebay.v1.Diagnostics
+	(*OfferBlocksRequest)(nil),        // 20: forebay.v1.OfferBlocksRequest
+	(*OfferedBlock)(nil),              // 21: forebay.v1.OfferedBlock
+	(*OfferBlocksResponse)(nil),       // 22: forebay.v1.OfferBlocksResponse
+	(*ReadFilesRequest)(nil),          // 23: forebay.v1.ReadFilesRequest
+	(*ReadFilesResponse)(nil),         // 24: forebay.v1.ReadFilesResponse
+	(*FileData)(nil),                  // 25: forebay.v1.FileData
+	(*WriteRequest)(nil),              // 26: forebay.v1.WriteRequest
+	(*WriteHeader)(nil),               // 27: forebay.v1.WriteHeader
+	(*SourceRange)(nil),               // 28: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 29: forebay.v1.WriteResponse
+	(*CommitRequest)(nil),             // 30: forebay.v1.CommitRequest
+	(*CommitResponse)(nil),            // 31: forebay.v1.CommitResponse
+	(*StoredObject)(nil),              // 32: forebay.v1.StoredObject
+	(*FindBlocksRequest)(nil),         // 33: forebay.v1.FindBlocksRequest
+	(*FindBlocksResponse)(nil),        // 34: forebay.v1.FindBlocksResponse
+	(*FreeFilesRequest)(nil),          // 35: forebay.v1.FreeFilesRequest
+	(*FreeFilesResponse)(nil),         // 36: forebay.v1.FreeFilesResponse
+	(*CheckRequest)(nil),              // 37: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 38: forebay.v1.CheckResponse
+	(*OpenLocalRequest)(nil),          // 39: forebay.v1.OpenLocalRequest
+	(*LocalRead)(nil),                 // 40: forebay.v1.LocalRead
+	(*OpenLocalResponse)(nil),         // 41: forebay.v1.OpenLocalResponse
+	(*LocalExtent)(nil),               // 42: forebay.v1.LocalExtent
+	(*ReportLocalReadsRequest)(nil),   // 43: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 44: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 45: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 46: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 47: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 48: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 49: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 50: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 51: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 52: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 53: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 54: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 55: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 56: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 57: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 58: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 59: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 60: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 61: forebay.v1.Cluster
+	(ReadType)(0),                     // 62: forebay.v1.ReadType
+	(*Error)(nil),                     // 63: forebay.v1.Error
+	(WriteType)(0),                    // 64: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 65: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 66: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 67: forebay.v1.Diagnostics
 }
 var file_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	58, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	61, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	11, // 3: forebay.v1.FileRef.snapshot:type_name -> forebay.v1.SnapshotRef
 	10, // 4: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	59, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	62, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	14, // 7: forebay.v1.ReadRequest.reader:type_name -> forebay.v1.Reader
 	15, // 8: forebay.v1.ReadResponse.relay:type_name -> forebay.v1.Relay
 	10, // 9: forebay.v1.ReadForPeerRequest.file:type_name -> forebay.v1.FileRef
 	10, // 10: forebay.v1.JoinBroadcastRequest.file:type_name -> forebay.v1.FileRef
-	10, // 11: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	59, // 12: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
-	14, // 13: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
-	22, // 14: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	60, // 15: forebay.v1.FileData.error:type_name -> forebay.v1.Error
-	15, // 16: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
-	24, // 17: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	25, // 18: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
-	10, // 19: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	61, // 20: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	10, // 21: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	10, // 22: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
-	29, // 23: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	60, // 24: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	55, // 25: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	56, // 26: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	57, // 27: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
-	10, // 28: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	62, // 29: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	37, // 30: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	59, // 31: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 32: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	39, // 33: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	41, // 34: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 35: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	59, // 36: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	13, // 37: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 38: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 39: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	46, // 40: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 41: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 42: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	48, // 43: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	60, // 44: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	50, // 45: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 46: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	54, // 47: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	12, // 48: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	20, // 49: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 50: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
-	18, // 51: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
-	23, // 52: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	27, // 53: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	30, // 54: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	32, // 55: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
-	34, // 56: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	52, // 57: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	36, // 58: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	40, // 59: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	43, // 60: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	45, // 61: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	49, // 62: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 63: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 64: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 65: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	63, // 66: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	16, // 67: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	21, // 68: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	16, // 69: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
-	19, // 70: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
-	26, // 71: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	28, // 72: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	31, // 73: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	33, // 74: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	35, // 75: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	53, // 76: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	38, // 77: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	42, // 78: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	44, // 79: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	47, // 80: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	51, // 81: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 82: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 83: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 84: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	64, // 85: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	67, // [67:86] is the sub-list for method output_type
-	48, // [48:67] is the sub-list for method input_type
-	48, // [48:48] is the sub-list for extension type_name
-	48, // [48:48] is the sub-list for extension extendee
-	0,  // [0:48] is the sub-list for field type_name
+	21, // 11: forebay.v1.OfferBlocksRequest.blocks:type_name -> forebay.v1.OfferedBlock
+	10, // 12: forebay.v1.OfferedBlock.file:type_name -> forebay.v1.FileRef
+	13, // 13: forebay.v1.OfferedBlock.ranges:type_name -> forebay.v1.Range
+	51, // 14: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
+	10, // 15: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
+	62, // 16: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	14, // 17: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
+	25, // 18: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
+	63, // 19: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	15, // 20: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
+	27, // 21: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	28, // 22: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	10, // 23: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	64, // 24: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	10, // 25: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	10, // 26: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
+	32, // 27: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
+	63, // 28: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	58, // 29: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	59, // 30: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	60, // 31: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	10, // 32: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	65, // 33: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	40, // 34: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
+	62, // 35: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	10, // 36: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
+	42, // 37: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
+	44, // 38: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 39: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	62, // 40: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	13, // 41: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 42: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 43: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	49, // 44: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 45: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 46: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	51, // 47: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	63, // 48: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	53, // 49: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 50: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	57, // 51: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	12, // 52: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	23, // 53: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 54: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
+	18, // 55: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
+	20, // 56: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
+	26, // 57: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	30, // 58: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	33, // 59: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	35, // 60: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	37, // 61: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	55, // 62: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	39, // 63: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	43, // 64: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	46, // 65: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	48, // 66: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	52, // 67: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 68: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 69: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 70: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	66, // 71: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	16, // 72: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	24, // 73: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	16, // 74: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
+	19, // 75: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
+	22, // 76: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
+	29, // 77: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	31, // 78: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	34, // 79: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	36, // 80: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	38, // 81: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	56, // 82: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	41, // 83: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	45, // 84: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	47, // 85: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	50, // 86: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	54, // 87: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 88: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 89: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 90: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	67, // 91: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	72, // [72:92] is the sub-list for method output_type
+	52, // [52:72] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_data_proto_init() }
@@ -4179,14 +4355,14 @@ func file_data_proto_init() {
 		return
 	}
 	file_common_proto_init()
-	file_data_proto_msgTypes[25].OneofWrappers = []any{}
+	file_data_proto_msgTypes[28].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_data_proto_rawDesc), len(file_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   56,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -23,6 +23,7 @@ const (
 	Data_ReadFiles_FullMethodName         = "/forebay.v1.Data/ReadFiles"
 	Data_ReadForPeer_FullMethodName       = "/forebay.v1.Data/ReadForPeer"
 	Data_JoinBroadcast_FullMethodName     = "/forebay.v1.Data/JoinBroadcast"
+	Data_OfferBlocks_FullMethodName       = "/forebay.v1.Data/OfferBlocks"
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
 	Data_Commit_FullMethodName            = "/forebay.v1.Data/Commit"
 	Data_FindBlocks_FullMethodName        = "/forebay.v1.Data/FindBlocks"
@@ -59,6 +60,9 @@ type DataClient interface {
 	// JoinBroadcast adds the calling worker to the broadcast tree of a block, with this worker as the
 	// root. A repeated call returns the same place.
 	JoinBroadcast(ctx context.Context, in *JoinBroadcastRequest, opts ...grpc.CallOption) (*JoinBroadcastResponse, error)
+	// OfferBlocks asks the worker to copy blocks from the calling worker, because it now ranks first
+	// for them. It never reads the under store.
+	OfferBlocks(ctx context.Context, in *OfferBlocksRequest, opts ...grpc.CallOption) (*OfferBlocksResponse, error)
 	// Write stores a file version, or some of its blocks, in the cache. It can also prepare the
 	// version for the under store, where nothing is visible until Commit.
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
@@ -155,6 +159,16 @@ func (c *dataClient) JoinBroadcast(ctx context.Context, in *JoinBroadcastRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(JoinBroadcastResponse)
 	err := c.cc.Invoke(ctx, Data_JoinBroadcast_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) OfferBlocks(ctx context.Context, in *OfferBlocksRequest, opts ...grpc.CallOption) (*OfferBlocksResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(OfferBlocksResponse)
+	err := c.cc.Invoke(ctx, Data_OfferBlocks_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -342,6 +356,9 @@ type DataServer interface {
 	// JoinBroadcast adds the calling worker to the broadcast tree of a block, with this worker as the
 	// root. A repeated call returns the same place.
 	JoinBroadcast(context.Context, *JoinBroadcastRequest) (*JoinBroadcastResponse, error)
+	// OfferBlocks asks the worker to copy blocks from the calling worker, because it now ranks first
+	// for them. It never reads the under store.
+	OfferBlocks(context.Context, *OfferBlocksRequest) (*OfferBlocksResponse, error)
 	// Write stores a file version, or some of its blocks, in the cache. It can also prepare the
 	// version for the under store, where nothing is visible until Commit.
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
@@ -397,6 +414,9 @@ func (UnimplementedDataServer) ReadForPeer(*ReadForPeerRequest, grpc.ServerStrea
 }
 func (UnimplementedDataServer) JoinBroadcast(context.Context, *JoinBroadcastRequest) (*JoinBroadcastResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method JoinBroadcast not implemented")
+}
+func (UnimplementedDataServer) OfferBlocks(context.Context, *OfferBlocksRequest) (*OfferBlocksResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method OfferBlocks not implemented")
 }
 func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error {
 	return status.Error(codes.Unimplemented, "method Write not implemented")
@@ -518,6 +538,24 @@ func _Data_JoinBroadcast_Handler(srv interface{}, ctx context.Context, dec func(
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).JoinBroadcast(ctx, req.(*JoinBroadcastRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_OfferBlocks_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(OfferBlocksRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).OfferBlocks(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_OfferBlocks_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).OfferBlocks(ctx, req.(*OfferBlocksRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -788,6 +826,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "JoinBroadcast",
 			Handler:    _Data_JoinBroadcast_Handler,
+		},
+		{
+			MethodName: "OfferBlocks",
+			Handler:    _Data_OfferBlocks_Handler,
 		},
 		{
 			MethodName: "Commit",

@@ -902,11 +902,12 @@ type DecommissioningWorker struct {
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"` // its address when decommissioning began
 	Since   int64                  `protobuf:"varint,3,opt,name=since,proto3" json:"since,omitempty"`    // Unix nanoseconds
 	// The remaining fields are set only in responses.
-	Ready         bool   `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`     // the worker can be stopped without losing data
-	Files         int64  `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`     // files with too few replicas elsewhere, as of the last scan
-	Writing       int64  `protobuf:"varint,6,opt,name=writing,proto3" json:"writing,omitempty"` // incomplete files with blocks on the worker
-	Problem       string `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`  // why the worker's files cannot be copied to other workers
-	Job           uint64 `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`         // the ID of the job that copies the worker's files
+	Ready         bool      `protobuf:"varint,4,opt,name=ready,proto3" json:"ready,omitempty"`     // the worker can be stopped without losing data
+	Files         int64     `protobuf:"varint,5,opt,name=files,proto3" json:"files,omitempty"`     // files with too few replicas elsewhere, as of the last scan
+	Writing       int64     `protobuf:"varint,6,opt,name=writing,proto3" json:"writing,omitempty"` // incomplete files with blocks on the worker
+	Problem       string    `protobuf:"bytes,7,opt,name=problem,proto3" json:"problem,omitempty"`  // why the worker's files cannot be copied to other workers
+	Job           uint64    `protobuf:"varint,8,opt,name=job,proto3" json:"job,omitempty"`         // the ID of the job that copies the worker's files
+	Handover      *Handover `protobuf:"bytes,9,opt,name=handover,proto3" json:"handover,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -995,6 +996,13 @@ func (x *DecommissioningWorker) GetJob() uint64 {
 		return x.Job
 	}
 	return 0
+}
+
+func (x *DecommissioningWorker) GetHandover() *Handover {
+	if x != nil {
+		return x.Handover
+	}
+	return nil
 }
 
 // DecommissioningWorkers is the list of workers being drained, as stored in the journal.
@@ -3022,7 +3030,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x15DropMisplacedResponse\x12\x18\n" +
 	"\asettled\x18\x01 \x01(\bR\asettled\x12\x18\n" +
 	"\amissing\x18\x02 \x03(\rR\amissing\x12\x1a\n" +
-	"\breplicas\x18\x03 \x01(\x05R\breplicas\"\xc9\x01\n" +
+	"\breplicas\x18\x03 \x01(\x05R\breplicas\"\xfb\x01\n" +
 	"\x15DecommissioningWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -3031,7 +3039,8 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05files\x18\x05 \x01(\x03R\x05files\x12\x18\n" +
 	"\awriting\x18\x06 \x01(\x03R\awriting\x12\x18\n" +
 	"\aproblem\x18\a \x01(\tR\aproblem\x12\x10\n" +
-	"\x03job\x18\b \x01(\x04R\x03job\"U\n" +
+	"\x03job\x18\b \x01(\x04R\x03job\x120\n" +
+	"\bhandover\x18\t \x01(\v2\x14.forebay.v1.HandoverR\bhandover\"U\n" +
 	"\x16DecommissioningWorkers\x12;\n" +
 	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"y\n" +
 	"\x13DecommissionRequest\x120\n" +
@@ -3308,8 +3317,9 @@ var file_jobs_proto_goTypes = []any{
 	(*Identity)(nil),                    // 37: forebay.v1.Identity
 	(*DatasetSnapshot)(nil),             // 38: forebay.v1.DatasetSnapshot
 	(*SnapshotSource)(nil),              // 39: forebay.v1.SnapshotSource
-	(*SetAttribute)(nil),                // 40: forebay.v1.SetAttribute
-	(*Error)(nil),                       // 41: forebay.v1.Error
+	(*Handover)(nil),                    // 40: forebay.v1.Handover
+	(*SetAttribute)(nil),                // 41: forebay.v1.SetAttribute
+	(*Error)(nil),                       // 42: forebay.v1.Error
 }
 var file_jobs_proto_depIdxs = []int32{
 	37, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
@@ -3321,68 +3331,69 @@ var file_jobs_proto_depIdxs = []int32{
 	11, // 6: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
 	2,  // 7: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
 	37, // 8: forebay.v1.DropMisplacedRequest.identity:type_name -> forebay.v1.Identity
-	14, // 9: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
-	37, // 10: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
-	14, // 11: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
-	18, // 12: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
-	37, // 13: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
-	37, // 14: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
-	18, // 15: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
-	19, // 16: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
-	40, // 17: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
-	7,  // 18: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
-	22, // 19: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
-	23, // 20: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
-	37, // 21: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
-	0,  // 22: forebay.v1.Job.state:type_name -> forebay.v1.JobState
-	24, // 23: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
-	25, // 24: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
-	8,  // 25: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
-	1,  // 26: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
-	25, // 27: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
-	22, // 28: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
-	37, // 29: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
-	37, // 30: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
-	26, // 31: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
-	37, // 32: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
-	37, // 33: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
-	3,  // 34: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
-	27, // 35: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
-	26, // 36: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
-	18, // 37: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
-	24, // 38: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
-	41, // 39: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
-	27, // 40: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
-	25, // 41: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
-	25, // 42: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
-	8,  // 43: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
-	28, // 44: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
-	29, // 45: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
-	31, // 46: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
-	32, // 47: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
-	33, // 48: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
-	35, // 49: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
-	20, // 50: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
-	16, // 51: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
-	9,  // 52: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
-	12, // 53: forebay.v1.Jobs.DropMisplaced:input_type -> forebay.v1.DropMisplacedRequest
-	4,  // 54: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
-	26, // 55: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
-	30, // 56: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
-	26, // 57: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
-	26, // 58: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
-	34, // 59: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
-	36, // 60: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
-	21, // 61: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
-	17, // 62: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
-	10, // 63: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
-	13, // 64: forebay.v1.Jobs.DropMisplaced:output_type -> forebay.v1.DropMisplacedResponse
-	5,  // 65: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
-	55, // [55:66] is the sub-list for method output_type
-	44, // [44:55] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	40, // 9: forebay.v1.DecommissioningWorker.handover:type_name -> forebay.v1.Handover
+	14, // 10: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
+	37, // 11: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
+	14, // 12: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
+	18, // 13: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
+	37, // 14: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
+	37, // 15: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
+	18, // 16: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
+	19, // 17: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
+	41, // 18: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
+	7,  // 19: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
+	22, // 20: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
+	23, // 21: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
+	37, // 22: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
+	0,  // 23: forebay.v1.Job.state:type_name -> forebay.v1.JobState
+	24, // 24: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
+	25, // 25: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
+	8,  // 26: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
+	1,  // 27: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
+	25, // 28: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
+	22, // 29: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
+	37, // 30: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
+	37, // 31: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
+	26, // 32: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
+	37, // 33: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
+	37, // 34: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
+	3,  // 35: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
+	27, // 36: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
+	26, // 37: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
+	18, // 38: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
+	24, // 39: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
+	42, // 40: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
+	27, // 41: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
+	25, // 42: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
+	25, // 43: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
+	8,  // 44: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
+	28, // 45: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
+	29, // 46: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
+	31, // 47: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
+	32, // 48: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
+	33, // 49: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
+	35, // 50: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
+	20, // 51: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
+	16, // 52: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
+	9,  // 53: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
+	12, // 54: forebay.v1.Jobs.DropMisplaced:input_type -> forebay.v1.DropMisplacedRequest
+	4,  // 55: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
+	26, // 56: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
+	30, // 57: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
+	26, // 58: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
+	26, // 59: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
+	34, // 60: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
+	36, // 61: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
+	21, // 62: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
+	17, // 63: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
+	10, // 64: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
+	13, // 65: forebay.v1.Jobs.DropMisplaced:output_type -> forebay.v1.DropMisplacedResponse
+	5,  // 66: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
+	56, // [56:67] is the sub-list for method output_type
+	45, // [45:56] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }

@@ -24,10 +24,11 @@ var rules = map[string]rule{
 
 	proto.Followers_ReadIndex_FullMethodName: {roles: Master},
 
-	proto.Blocks_Identify_FullMethodName:  {roles: Worker},
-	proto.Blocks_Register_FullMethodName:  {roles: Worker},
-	proto.Blocks_Heartbeat_FullMethodName: {roles: Worker},
-	proto.Blocks_Mounts_FullMethodName:    {roles: Worker},
+	proto.Blocks_Identify_FullMethodName:   {roles: Worker},
+	proto.Blocks_Register_FullMethodName:   {roles: Worker},
+	proto.Blocks_Heartbeat_FullMethodName:  {roles: Worker},
+	proto.Blocks_GetMembers_FullMethodName: {roles: Worker},
+	proto.Blocks_Mounts_FullMethodName:     {roles: Worker},
 
 	proto.Admin_Report_FullMethodName:           {roles: Admin | Gateway | Worker},
 	proto.Admin_GetActivity_FullMethodName:      {roles: Admin | Gateway},
@@ -74,6 +75,7 @@ var rules = map[string]rule{
 
 	proto.Data_ReadForPeer_FullMethodName:       {roles: Worker},
 	proto.Data_JoinBroadcast_FullMethodName:     {roles: Worker},
+	proto.Data_OfferBlocks_FullMethodName:       {roles: Worker},
 	proto.Data_FindBlocks_FullMethodName:        {roles: Master},
 	proto.Data_FreeFiles_FullMethodName:         {roles: Master},
 	proto.Data_Commit_FullMethodName:            {roles: Master},

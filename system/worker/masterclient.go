@@ -83,3 +83,14 @@ func (m *masterClient) mounts(ctx context.Context, id dfs.MountID) (mounts []*pr
 	})
 	return mounts, err
 }
+
+// members returns the leader's list of workers.
+func (m *masterClient) members(ctx context.Context) (members *proto.Members, err error) {
+	err = m.call(ctx, func(ctx context.Context, stub proto.BlocksClient) (err error) {
+		ctx, cancel := m.h.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		members, err = stub.GetMembers(ctx, &proto.GetMembersRequest{})
+		return err
+	})
+	return members, err
+}

@@ -150,7 +150,8 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 		return 0, err
 	}
 
-	if _, err := w.exchange(ctx, stream, &proto.RegisterRequest{Worker: w.info()}); err != nil {
+	first := &proto.RegisterRequest{Worker: w.info(), Standing: w.members.Standing().Proto()}
+	if _, err := w.exchange(ctx, stream, first); err != nil {
 		return 0, err
 	}
 
@@ -218,6 +219,7 @@ func (w *Worker) exchange(
 		w.data.SetDecommissioning(response.Decommissioning)
 		w.store.SetShares(response.Shares)
 		w.setFilter(response.Filter)
+		w.members.Observe(response.Members)
 		w.enqueueCommands(ctx, response.Commands)
 	}
 	return response, err
@@ -251,6 +253,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	request.Started = w.started.UnixNano()
 	request.Blocks = int64(w.inventory.NumBlocks())
 	request.FilterVersion = w.filter.Load().GetVersion()
+	request.Standing = w.members.Standing().Proto()
+	request.Empty = w.store.Loaded() && w.fetcher.InFlight() == 0 && w.store.NumBlocks() == 0
 	request.Problems = w.Problems()
 	request.Shares, request.SharesVersion = w.store.Shares()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
@@ -277,6 +281,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	w.data.SetDecommissioning(response.Decommissioning)
 	w.store.SetShares(response.Shares)
 	w.setFilter(response.Filter)
+	w.members.Observe(response.Members)
 	w.recordPosition(response.Position)
 	if w.c.Security.Peer != nil {
 		w.authority.observe(w.ctx, response)

@@ -46,6 +46,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/internal/membership"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -146,6 +147,7 @@ type Worker struct {
 	fdServer  host.FDServer // nil if the host cannot pass file descriptors
 	mounts    *mountCache
 	masters   *masterClient
+	members   *membership.Members
 	authority *authority
 	persist   *persister
 
@@ -189,6 +191,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 	w.ctx, w.cancel = h.WithCancel(context.Background())
 	w.masters = newMasterClient(h, c.Masters, c.Pin)
+	w.members = membership.New(h, w.id, w.masters.members)
 	w.authority = &authority{h: h, masters: w.masters, fetching: host.NewMutex(h)}
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
 	c.Fetch.Store = w.store
@@ -287,6 +290,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 	w.fetcher.Close()
 	w.store.Close()
 	w.mounts.close()
+	w.members.Close()
 	w.masters.close()
 	if closeErr := w.releaseDirectories(); err == nil {
 		err = closeErr

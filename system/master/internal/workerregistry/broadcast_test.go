@@ -15,7 +15,7 @@ func TestBroadcast(t *testing.T) {
 	const files = maxBacklogFiles + 1000
 	now := time.Unix(1000, 0)
 	r := New(time.Minute)
-	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, now)}
+	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)}
 
 	nth := func(i int) (proto.WorkerCommand_Action, dfs.FileVersion) {
 		f := dfs.FileVersion{Inode: 1<<40 + dfs.InodeID(i^5), Version: uint32(i % 3)}

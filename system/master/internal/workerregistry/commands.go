@@ -58,12 +58,14 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	w.writesStopped = decommissioning && req.WritesStopped
 
 	if len(req.Tiers) > 0 {
-		changed := Capacity(w.info) != Capacity(&proto.WorkerInfo{Tiers: req.Tiers})
+		before := Capacity(w.info)
 		w.info.Tiers = req.Tiers
-		if changed {
+		if Capacity(w.info) != before {
 			r.updatePlacement(w)
+			r.resized(w, before, now)
 		}
 	}
+	r.recordProgress(w, req)
 
 	if req.AckedSequence == w.sequence {
 		for _, c := range w.commands[:w.sent] {
@@ -77,7 +79,7 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 	w.sequence++
 	return &proto.HeartbeatResponse{
 		Commands: commands, MoreCommands: w.sent < len(w.commands),
-		Sequence: w.sequence, Decommissioning: decommissioning,
+		Sequence: w.sequence, Decommissioning: decommissioning, Members: r.summary(w, now),
 	}, true
 }
 

@@ -14,7 +14,7 @@ import (
 func TestBestEffortIsBounded(t *testing.T) {
 	r := New(time.Minute)
 	now := time.Unix(1000, 0)
-	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, now)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)
 	r.Complete("w", lease, now)
 
 	for range 2 * maxCommands {
@@ -33,7 +33,7 @@ func TestBestEffortIsBounded(t *testing.T) {
 func TestLargeCommands(t *testing.T) {
 	r := New(time.Minute)
 	now := time.Unix(1000, 0)
-	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, now)}
+	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)}
 	r.Complete("w", request.Lease, now)
 
 	const commands = 1000

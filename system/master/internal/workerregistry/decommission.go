@@ -23,12 +23,21 @@ func (r *Registry) SetDecommissioning(ids []dfs.WorkerID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
+	before := r.decommissioning
 	r.decommissioning = map[dfs.WorkerID]bool{}
 	for _, id := range ids {
 		r.decommissioning[id] = true
 	}
 
 	r.generation++
+	for _, id := range slices.Sorted(maps.Keys(before)) {
+		if w := r.workers[id]; w != nil && !r.decommissioning[id] {
+			w.handover = nil
+			w.standing.Joined = r.members.stamp(w.lastSeen)
+			r.members.settled = min(r.members.settled, w.standing.Settled)
+		}
+	}
+
 	for id, w := range r.workers {
 		w.writesStopped = w.writesStopped && r.decommissioning[id]
 		r.updatePlacement(w)

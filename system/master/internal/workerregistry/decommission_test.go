@@ -17,7 +17,7 @@ func TestDecommissioning(t *testing.T) {
 	r := New(10 * time.Second)
 	now := time.Unix(1000, 0)
 	join := func(id string) uint64 {
-		lease := r.Begin(&proto.WorkerInfo{Id: id, Tiers: []*proto.TierInfo{{CapacityBytes: 100}}}, now)
+		lease := r.Begin(&proto.WorkerInfo{Id: id, Tiers: []*proto.TierInfo{{CapacityBytes: 100}}}, nil, now)
 		r.Complete(dfs.WorkerID(id), lease, now)
 		return lease
 	}

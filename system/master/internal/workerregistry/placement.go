@@ -21,8 +21,8 @@ import (
 // content. After a failover it returns to its old value once the same workers have registered, and
 // clients need not fetch the placement again.
 
-// placement is an encoded placement and its version.
-type placement struct {
+// encodedPlacement is an encoded placement and its version.
+type encodedPlacement struct {
 	version uint64
 	encoded []byte
 }
@@ -127,8 +127,12 @@ func (r *Registry) versionLocked() uint64 { return max(r.placementHash, 1) }
 func (r *Registry) Placement() (version uint64, encoded []byte) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	return r.placementLocked()
+}
+
+func (r *Registry) placementLocked() (version uint64, encoded []byte) {
 	if v := r.versionLocked(); r.last.version != v {
-		r.last = placement{v, r.encode()}
+		r.last = encodedPlacement{v, r.encode()}
 	}
 	return r.last.version, r.last.encoded
 }

@@ -30,7 +30,7 @@ func TestVersion(t *testing.T) {
 	tiers := func(capacity, used int64, failed bool) []*proto.TierInfo {
 		return []*proto.TierInfo{{Name: "SSD", CapacityBytes: capacity, UsedBytes: used, Failed: failed}}
 	}
-	lease := r.Begin(&proto.WorkerInfo{Id: "w", Tiers: tiers(100, 0, false)}, now)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w", Tiers: tiers(100, 0, false)}, nil, now)
 	changed("a worker registers", true)
 	beat := func(t []*proto.TierInfo) {
 		now = now.Add(time.Second)
@@ -58,7 +58,7 @@ func TestVersion(t *testing.T) {
 	changed("it is still lost", false)
 	r.Expire(now.Add(2 * forgetAfter))
 	changed("it is forgotten", false)
-	r.Begin(&proto.WorkerInfo{Id: "w"}, now)
+	r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)
 	changed("it registers without tiers", true)
 	r.Reset()
 	changed("Reset", true)
@@ -79,16 +79,16 @@ func TestPlacement(t *testing.T) {
 
 	a, b := New(10*time.Second), New(10*time.Second)
 	for _, id := range []string{"x", "y", "z"} {
-		a.Begin(info(id, 100), now)
+		a.Begin(info(id, 100), nil, now)
 	}
 
 	for _, w := range []*proto.WorkerInfo{info("old", 5), info("z", 1)} {
-		b.Touch(dfs.WorkerID(w.Id), b.Begin(w, now.Add(-time.Hour)), now.Add(-time.Hour))
+		b.Touch(dfs.WorkerID(w.Id), b.Begin(w, nil, now.Add(-time.Hour)), now.Add(-time.Hour))
 	}
 
 	b.Expire(now)                                     // This declares both workers lost.
 	for _, id := range []string{"z", "x", "x", "y"} { // Worker x registers twice.
-		b.Begin(info(id, 100), now)
+		b.Begin(info(id, 100), nil, now)
 	}
 
 	version, encoded := a.Placement()
@@ -105,7 +105,7 @@ func TestPlacement(t *testing.T) {
 		t.Error("nothing changed and it was encoded again")
 	}
 
-	a.Begin(info("y", 101), now)
+	a.Begin(info("y", 101), nil, now)
 	if v, e := a.Placement(); v == version || bytes.Equal(e, encoded) {
 		t.Error("a capacity changed and the placement did not")
 	}
@@ -119,7 +119,7 @@ func TestHeartbeatInterval(t *testing.T) {
 	} {
 		r := New(30 * time.Second)
 		for i := range workers {
-			r.Begin(&proto.WorkerInfo{Id: strconv.Itoa(i)}, time.Unix(1000, 0))
+			r.Begin(&proto.WorkerInfo{Id: strconv.Itoa(i)}, nil, time.Unix(1000, 0))
 		}
 		if got := r.HeartbeatInterval(); got != want {
 			t.Errorf("%d workers: %v, want %v", workers, got, want)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -41,7 +42,9 @@ type worker struct {
 	writesStopped bool   // decommissioning and accepting no more writes
 	placementHash uint64 // contribution to Registry.placementHash
 
-	problems []string // from the last heartbeat
+	problems []string        // from the last heartbeat
+	handover *proto.Handover // likewise; nil unless decommissioning
+	standing placement.Standing
 }
 
 // Registry tracks the workers. It is safe for concurrent use, and never calls out while holding its
@@ -54,7 +57,8 @@ type Registry struct {
 	workers         map[dfs.WorkerID]*worker
 	leases          uint64
 	placementHash   uint64 // see placement.go
-	last            placement
+	last            encodedPlacement
+	members         members
 	decommissioning map[dfs.WorkerID]bool // includes workers that are not live
 	generation      uint64                // see Decommissioning
 	refused         map[string]refusal    // by address
@@ -71,7 +75,7 @@ func New(lostAfter time.Duration) *Registry {
 // Begin starts a registration and returns its lease, which replaces any earlier lease of the
 // worker. Queued commands are kept unless the queue had overflowed. The worker is live from now on
 // and cannot expire until Touch or Abort, one of which the caller must call.
-func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
+func (r *Registry) Begin(info *proto.WorkerInfo, standing *proto.Standing, now time.Time) uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
@@ -80,6 +84,7 @@ func (r *Registry) Begin(info *proto.WorkerInfo, now time.Time) uint64 {
 	r.generation++
 
 	w := &worker{info: info, lease: r.leases, lastSeen: now, live: true, waiting: true}
+	r.admit(w, standing, now)
 	for _, e := range r.expected {
 		if e.info.Id == info.Id {
 			w.commands, w.queuedFiles = e.commands, e.queuedFiles
@@ -289,6 +294,7 @@ func (r *Registry) Reset() {
 	defer r.mu.Unlock()
 	clear(r.workers)
 	r.expected = nil
+	r.members = members{changed: r.members.changed}
 	r.broadcasts = nil
 	r.decommissioning, r.placementHash = nil, 0
 }

@@ -22,7 +22,7 @@ func TestWorkerLifecycle(t *testing.T) {
 		t.Error("the heartbeat of an unknown worker was accepted")
 	}
 
-	lease := r.Begin(&proto.WorkerInfo{Id: "w", Address: "a:1"}, start)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w", Address: "a:1"}, nil, start)
 	if r.AllReported() {
 		t.Error("AllReported during a registration")
 	}
@@ -51,8 +51,8 @@ func TestWorkerLifecycle(t *testing.T) {
 
 func TestSecondRegistrationEndsTheFirst(t *testing.T) {
 	r := New(time.Minute)
-	first := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
-	second := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	first := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
+	second := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	if r.Complete("w", first, start) || r.Touch("w", first, start) {
 		t.Error("the first lease still counts")
 	}
@@ -67,7 +67,7 @@ func commandsOf(response *proto.HeartbeatResponse, _ bool) []*proto.WorkerComman
 
 func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 	r := New(time.Minute)
-	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	r.Complete("w", lease, start)
 
 	for i := range commandsPerHeartbeat + 5 {
@@ -94,7 +94,7 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 		t.Error("a heartbeat was accepted after the queue overflowed")
 	}
 
-	lease = r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	lease = r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	if c, ok := r.Heartbeat(beat("w", lease), start); !ok || len(c.Commands) != 0 {
 		t.Errorf("after registering again: %d commands, %v", len(c.Commands), ok)
 	}
@@ -102,9 +102,9 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 
 func TestCommandsSurviveReRegistration(t *testing.T) {
 	r := New(time.Minute)
-	r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	r.Enqueue("w", &proto.WorkerCommand{Inode: 5})
-	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	if c := commandsOf(r.Heartbeat(beat("w", lease), start)); len(c) != 1 || c[0].Inode != 5 {
 		t.Errorf("commands %v", c)
 	}
@@ -117,7 +117,7 @@ func TestCommandsSurviveReRegistration(t *testing.T) {
 
 func TestHeartbeatUpdatesTiers(t *testing.T) {
 	r := New(time.Minute)
-	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	req := beat("w", lease)
 	req.Tiers = []*proto.TierInfo{{Name: "MEM", UsedBytes: 7}}
 	r.Heartbeat(req, start)
@@ -136,7 +136,7 @@ func TestAbortedRegistration(t *testing.T) {
 		_, ok := r.Heartbeat(&proto.HeartbeatRequest{Worker: "w", Lease: lease}, now)
 		return ok
 	}
-	first := r.Begin(info, now)
+	first := r.Begin(info, nil, now)
 	r.Abort("w", first, now)
 	if beat(first) || beat(0) {
 		t.Error("an aborted registration still has a lease")
@@ -145,7 +145,7 @@ func TestAbortedRegistration(t *testing.T) {
 		t.Error("AllReported after an aborted registration")
 	}
 
-	second := r.Begin(info, now)
+	second := r.Begin(info, nil, now)
 	r.Abort("w", first, now)
 	if !r.Complete("w", second, now) || !beat(second) {
 		t.Error("an old stream's end broke the new registration")
@@ -162,7 +162,7 @@ func TestAbortedRegistration(t *testing.T) {
 func TestLostWorkersAreForgotten(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	r := New(time.Minute)
-	r.Touch("w", r.Begin(&proto.WorkerInfo{Id: "w", Address: "w:1"}, now), now)
+	r.Touch("w", r.Begin(&proto.WorkerInfo{Id: "w", Address: "w:1"}, nil, now), now)
 
 	for _, c := range []struct {
 		after time.Duration
@@ -179,7 +179,7 @@ func TestLostWorkersAreForgotten(t *testing.T) {
 // continue it, but can start a new one.
 func TestLostWhileRegistering(t *testing.T) {
 	r := New(10 * time.Second)
-	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	if !r.Touch("w", lease, start.Add(9*time.Second)) {
 		t.Error("a live registration was ended")
 	}
@@ -194,7 +194,7 @@ func TestLostWhileRegistering(t *testing.T) {
 		t.Error("the registration of a lost worker goes on")
 	}
 
-	again := r.Begin(&proto.WorkerInfo{Id: "w"}, start.Add(22*time.Second))
+	again := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start.Add(22*time.Second))
 	if !r.Live("w") || !r.Complete("w", again, start.Add(22*time.Second)) || !r.AllReported() {
 		t.Error("the worker cannot register again")
 	}
@@ -211,7 +211,7 @@ func TestLostWhileRegistering(t *testing.T) {
 // that its timeout starts when the stream ends.
 func TestQueuedRegistration(t *testing.T) {
 	r := New(10 * time.Second)
-	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, start)
+	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	later := start.Add(time.Hour)
 	if lost := r.Expire(later); len(lost) != 0 || !r.Live("w") || r.AllReported() {
 		t.Errorf("queued: lost %v, live %v, all reported %v", lost, r.Live("w"), r.AllReported())
@@ -262,7 +262,7 @@ func TestRegistryAgainstModel(t *testing.T) {
 				if state != nil {
 					queued = state.queued
 				}
-				lease := r.Begin(&proto.WorkerInfo{Id: id}, now)
+				lease := r.Begin(&proto.WorkerInfo{Id: id}, nil, now)
 				got, want = lease > 0, true
 				model[id] = &life{lease: lease, seen: now, live: true, waiting: true, queued: queued}
 			case 1:
