@@ -451,69 +451,6 @@ func (b *testCluster) replicaCount(p dfs.Path) (n int) {
 	return n
 }
 
-// TestHotFile checks that a frequently read file gains replicas up to its policy's limit, and loses
-// them when the reads stop. A file that is read equally often but matches no policy must keep one
-// replica.
-func TestHotFile(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
-	history := func(seed uint64) (out string) {
-		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 5, Jobs: true})
-		hot, other := dfs.Path("/hot/file"), dfs.Path("/other")
-		b.step("write", func(ctx context.Context) error {
-			for _, p := range []dfs.Path{hot, other} {
-				if err := b.client.WriteFile(ctx, string(p), data(1), client.WithParents()); err != nil {
-					return err
-				}
-			}
-			_, err := admin.For(b.client).PutPolicy(ctx,
-				&proto.Policy{Name: "shared", Pattern: "/hot", HotReplicas: new(int32(3)), HotReads: 10}, "")
-			return err
-		})
-
-		note := func(what string) {
-			t.Helper()
-			out += fmt.Sprintf("%s %d %d; ", what, b.replicaCount(hot), b.replicaCount(other))
-		}
-
-		read := func(seconds int) {
-			b.step("read", func(ctx context.Context) error {
-				for range seconds * 50 {
-					for _, p := range []dfs.Path{hot, other} {
-						if got, err := b.client.ReadFile(ctx, string(p)); err != nil || len(got) != len(data(1)) {
-							return fmt.Errorf("%s: %d bytes, %w", p, len(got), err)
-						}
-					}
-					if err := b.n.Sleep(ctx, 20*time.Millisecond); err != nil {
-						return err
-					}
-				}
-				return nil
-			})
-			b.advance(2 * time.Second) // wait for block reports
-		}
-
-		note("written")
-		read(15)
-		note("hot")
-		b.advance(15 * time.Second)
-		note("a pause")
-		read(5)
-		b.advance(70 * time.Second)
-		note("cold")
-		return out
-	}
-
-	const want = "written 1 1; hot 3 1; a pause 3 1; cold 1 1; "
-	for _, seed := range []uint64{4, 4, 5} {
-		if got := history(seed); got != want {
-			t.Errorf("seed %d: %s\nwant %s", seed, got, want)
-		}
-	}
-}
-
 // TestJobRateLimitIsGlobal checks that a job's rate limits apply to the sum over all workers, even
 // across a failover, and that the job runs nearly as fast as the limits allow.
 func TestJobRateLimitIsGlobal(t *testing.T) {

@@ -222,7 +222,7 @@ func (b *testCluster) route(path string, locations bool) *proto.Route {
 }
 
 // TestRouteWithSlowReplica checks that a route waits for all holders only if the caller asks for
-// locations, or the file is hot.
+// locations.
 func TestRouteWithSlowReplica(t *testing.T) {
 	b := newTestCluster(t, 1, Config{Workers: 2, Jobs: true})
 	b.step("write", func(ctx context.Context) error { return b.client.WriteFile(ctx, "/f", large(), inBlocks) })
@@ -242,12 +242,6 @@ func TestRouteWithSlowReplica(t *testing.T) {
 
 	wantHolders("a plain route", false, 1)
 	wantHolders("with locations", true, 2)
-
-	b.putPolicy(&proto.Policy{Name: "hot", Pattern: "/f", HotReplicas: new(int32(2)), HotReads: 1})
-	for range 50 {
-		b.wantContent("/f", large())
-	}
-	wantHolders("a hot file", false, 2)
 }
 
 // TestRouteToReplacedVersion checks that a version counts as gone only if all workers have

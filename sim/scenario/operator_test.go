@@ -8,18 +8,14 @@ import (
 	"github.com/forebay/forebay/sim/scenario/spec"
 )
 
-// TestHotFilePolicy checks that a hot file gains replicas up to the policy's limit and returns to
-// one when it cools, and that a group is active only between From and Until.
-func TestHotFilePolicy(t *testing.T) {
+// TestGroupPeriod checks that a group is active only between From and Until.
+func TestGroupPeriod(t *testing.T) {
 	s, err := spec.Parse([]byte(`
 workers: 6
 clients: 24
-duration: 85s
+duration: 35s
 files: 20
 fileSize: 4KiB
-policies:
-  - {pattern: /elsewhere, hotReplicas: 5, hotReads: 1}
-  - {pattern: /shared, hotReplicas: 3, hotReads: 5}
 groups:
   - {name: background, weight: 1, rate: 0.1, mix: {read: 1}}
   - {name: crowd, weight: 5, rate: 1, from: 10s, until: 25s, hot: {files: 1, share: 1}, mix: {read: 1}}
@@ -32,17 +28,10 @@ groups:
 		t.Fatal(r.Violations)
 	}
 
-	most := 0
 	for _, one := range r.Series.Samples {
-		most = max(most, one.HotFileReplicas)
 		if calm := one.At <= 10*time.Second || one.At > 28*time.Second; calm && one.Operations > 10 {
 			t.Errorf("%d operations in the second before %v, while the hot group is inactive", one.Operations, one.At)
 		}
-	}
-
-	if last := r.Series.Samples[len(r.Series.Samples)-1]; most != 3 || last.HotFileReplicas != 1 {
-		t.Errorf("at most %d workers had the hot file and %d have it in the end, want 3 and 1",
-			most, last.HotFileReplicas)
 	}
 }
 
@@ -101,7 +90,6 @@ func TestPoliciesAreChecked(t *testing.T) {
 		"policies: [{pattern: /a, replicas: 1}, {pattern: '/[', replicas: 1}]":         "policy 2: ",
 		"jobs: [{kind: load, path: /a}, {kind: lode, path: /a}]":                       "job 2: ",
 		"jobs: [{kind: load, path: /a, at: 10s}]":                                      "within the scenario's",
-		"policies: [{pattern: /a, hotReads: 7, replicas: 1}]":                          "without hot replicas",
 		"groups: [{name: a, weight: 1, rate: 1, mix: {stat: 1}, from: 9s, until: 8s}]": "until after from",
 		"groups: [{name: a, weight: 1, rate: 1, mix: {stat: 1}, from: -1s}]":           "until after from",
 	} {

@@ -49,7 +49,6 @@ func TestSettingsTakeEffect(t *testing.T) {
 		"worker.eviction=s3-fifo":                             "hit_ratio_pct",
 		"worker.admission=second-miss":                        "hit_ratio_pct",
 		"workerCache=null worker.tiers=MEM:a:1MiB,SSD:b:1MiB": "hit_ratio_pct",
-		"master.placement=spread-4":                           "store_read_mb",
 		"client.readtype=NO_CACHE":                            "store_read_mb",
 		"store.latency=1s":                                    "p99_ms",
 		"network.rack=5ms":                                    "p50_ms",

@@ -10,7 +10,6 @@ tables: {count: 20, size: 64KiB}
 store: {model: object}
 policies:
   - {pattern: /shared/0001, replicas: 2}
-  - {pattern: /shared, hotReplicas: 3, hotReads: 5}
   - {pattern: /tables, olderThan: 1h, moveTo: /archive}
 jobs:
   - {at: 5s, kind: load, path: "/shared/*", maxRate: 1MB}

@@ -87,6 +87,9 @@ func (w *World) Close() { w.Sched.Teardown() }
 // Nodes returns the nodes in creation order.
 func (w *World) Nodes() []*Node { return w.order }
 
+// Locality implements host.Host.
+func (n *Node) Locality() (machine, zone string) { return n.name, n.nic.zone }
+
 // Zone returns the node's zone.
 func (n *Node) Zone() string { return n.nic.zone }
 

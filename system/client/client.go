@@ -41,6 +41,10 @@ type Config struct {
 	Identity dfs.Identity
 	// Name identifies the client in listings of sessions and locks.
 	Name string
+	// Machine and Zone say where the client runs, so that data in demand is served by a nearby
+	// worker. The defaults are FOREBAY_LOCALITY_MACHINE and FOREBAY_LOCALITY_ZONE. Without those,
+	// the machine is that of the workers in the same network namespace.
+	Machine, Zone string
 	// Timeout limits operations whose context has no deadline. The default is 30 s.
 	Timeout time.Duration
 
@@ -145,6 +149,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 
 	conn, err := session.NewConn(session.Config{
 		Host: env.Host, Masters: cfg.Masters, Identity: cfg.Identity, Name: cfg.Name, Timeout: cfg.Timeout,
+		Machine: cfg.Machine, Zone: cfg.Zone,
 		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
 		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: env.Pin,

@@ -32,6 +32,8 @@ func (l *Loaded) check() error {
 			"want a URL without credentials or a query: put them in OTEL_EXPORTER_OTLP_HEADERS"),
 		problemIf("tracing.sample", !(c.Tracing.Sample >= 0 && c.Tracing.Sample <= 1), "want a fraction from 0 to 1"),
 		optionalAddress("executor.http.address", c.Executor.HTTP.Address),
+		problemIf("locality.machine", len(c.Locality.Machine) > dfs.MaxWorkerNameBytes, "want a shorter name"),
+		problemIf("locality.zone", len(c.Locality.Zone) > dfs.MaxWorkerNameBytes, "want a shorter name"),
 		within("security.rate", c.Security.Rate, 0, math.MaxInt32),
 		problemIf("security.tokenfile", c.Security.TokenFile != "" && c.Security.Token != "",
 			"want either a token or a token file, not both"),

@@ -39,6 +39,7 @@ type Config struct {
 	Log      Log      `yaml:"log"`
 	Tracing  Tracing  `yaml:"tracing"`
 	Security Security `yaml:"security"`
+	Locality Locality `yaml:"locality"`
 	Master   Master   `yaml:"master"`
 	Worker   Worker   `yaml:"worker"`
 	Executor Executor `yaml:"executor"`
@@ -56,6 +57,12 @@ type Log struct {
 type Tracing struct {
 	Endpoint string  `yaml:"endpoint" doc:"URL of a collector that accepts OTLP over HTTP, such as http://localhost:4318; empty disables tracing"`
 	Sample   float64 `yaml:"sample" doc:"fraction of commands and gateway requests to trace, unless the caller has decided"`
+}
+
+// Locality says where a worker or client runs, so that data in demand is served from nearby.
+type Locality struct {
+	Machine string `yaml:"machine" doc:"name that the workers and clients of one machine share; by default derived from the kernel's boot ID and the network namespace"`
+	Zone    string `yaml:"zone" doc:"availability zone or other group of machines within which traffic should stay"`
 }
 
 // Security configures credentials, which all processes use, and what servers accept.
@@ -103,7 +110,7 @@ type Master struct {
 	Metadata  Metadata      `yaml:"metadata"`
 	Root      Root          `yaml:"root"`
 	Block     Block         `yaml:"block"`
-	Placement string        `yaml:"placement" doc:"policy that chooses the workers of a block: rendezvous, whole-file or spread-4; the leader's value applies"`
+	Placement string        `yaml:"placement" doc:"policy that chooses the workers of a block: rendezvous or whole-file; the leader's value applies"`
 	Session   MasterSession `yaml:"session"`
 	Worker    MasterWorker  `yaml:"worker"`
 	Jobs      MasterJobs    `yaml:"jobs"`

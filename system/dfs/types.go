@@ -156,11 +156,8 @@ type FileStatus struct {
 	CachedBytes        int64  // bytes cached on workers; valid only if Located is set
 	CachedUncertain    bool   // a worker did not answer, so CachedBytes may be too low
 	Located            bool   // block locations were requested
-	// HotReplicas is the number of workers across which reads are spread while the file is read
-	// very frequently, and 0 otherwise.
-	HotReplicas int32
-	Links       int  // number of hard links; 0 if the status did not come from a master
-	Unreadable  bool // the caller may not read the content or extended attributes
+	Links              int    // number of hard links; 0 if the status did not come from a master
+	Unreadable         bool   // the caller may not read the content or extended attributes
 	// Token is the block token that the client shows to workers. It is opaque, may be empty, and
 	// works only for the principal that obtained the status.
 	Token string `json:"-"`

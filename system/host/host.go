@@ -49,6 +49,9 @@ type Host interface {
 	Listen(addr string, options ...grpc.ServerOption) (Server, error)
 	// FileSystem returns a handle for the node's disk. Use disk.Of instead of calling it.
 	FileSystem() FileSystem
+	// Locality names the node's machine and zone. Processes with the same machine reach each other
+	// without a network. An empty name is unknown.
+	Locality() (machine, zone string)
 }
 
 // FileSystem is an opaque handle for a host's disk: a vfs.FS from Pebble, or nil for the machine's

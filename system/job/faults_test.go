@@ -130,13 +130,12 @@ func TestStartedOnce(t *testing.T) {
 }
 
 // TestNoRunWithoutPolicies checks that RunPolicies clears the ID of the last enforcement job when
-// none of the remaining policies needs such a job.
+// no policy remains.
 func TestNoRunWithoutPolicies(t *testing.T) {
 	b := newHarness(t)
-	for _, p := range []*proto.Policy{
-		{Name: "pin", Pattern: "/a", Pin: new(true)}, {Name: "hot", Pattern: "/a", HotReplicas: new(int32(2))},
-	} {
-		if err := b.PutPolicy(b.now, p, "", nil); err != nil {
+	for _, before := range []string{"", "pin"} { // A policy may be positioned before itself.
+		p := &proto.Policy{Name: "pin", Pattern: "/a", Pin: new(true)}
+		if err := b.PutPolicy(b.now, p, before, nil); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -155,11 +154,7 @@ func TestNoRunWithoutPolicies(t *testing.T) {
 
 	b.RunPolicies(b.now)
 	if set := b.Policies(); set.Job != 0 {
-		t.Errorf("policies = %v, want no enforcement job for a policy with only HotReplicas", set)
-	}
-	if err := b.PutPolicy(b.now, &proto.Policy{Name: "hot", Pattern: "/a", HotReplicas: new(int32(3))}, "hot",
-		nil); err != nil {
-		t.Errorf("PutPolicy positioned before itself = %v, want success", err)
+		t.Errorf("policies = %v, want no enforcement job", set)
 	}
 }
 

@@ -10,9 +10,6 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-// maxHotReplicas bounds the replicas of one hot file.
-const maxHotReplicas = 100
-
 // MaxPolicies bounds the number of policies, because each file is compared with all of them.
 const MaxPolicies = 100
 
@@ -43,16 +40,11 @@ func CheckPolicy(p *proto.Policy) error {
 	switch {
 	case dfs.CheckName(p.Name) != nil:
 		return refuse("want a short name, without a slash")
-	case p.Pin == nil && p.Replicas == nil && p.Free == nil && p.Persist == nil && p.Expire == nil &&
-		p.HotReplicas == nil && p.MoveTo == "":
-		return refuse("it has no action: use pin, replicas, hot replicas, free, persist, move or expire")
+	case p.Pin == nil && p.Replicas == nil && p.Free == nil && p.Persist == nil && p.Expire == nil && p.MoveTo == "":
+		return refuse("it has no action: use pin, replicas, free, persist, move or expire")
 	case p.OlderNs < 0 || p.YoungerNs < 0 || p.UnreadNs < 0 || p.ReadNs < 0 || p.LargerBytes < 0 ||
 		p.SmallerBytes < 0 || p.GetReplicas() < 0 || p.GetReplicas() > maxReplicas:
 		return refuse("a number is negative, or there are over %d replicas", maxReplicas)
-	case p.GetHotReplicas() < 0 || p.GetHotReplicas() > maxHotReplicas || p.HotReads < 0:
-		return refuse("want 0 to %d hot replicas, and no negative number of reads", maxHotReplicas)
-	case p.HotReads > 0 && p.HotReplicas == nil:
-		return refuse("hot reads have no effect without hot replicas")
 	case p.YoungerNs > 0 && p.OlderNs >= p.YoungerNs:
 		return refuse("no file is older than %v and younger than %v",
 			time.Duration(p.OlderNs), time.Duration(p.YoungerNs))
@@ -63,8 +55,7 @@ func CheckPolicy(p *proto.Policy) error {
 	case p.SmallerBytes > 0 && p.LargerBytes >= p.SmallerBytes:
 		return refuse("no file is larger than %d and smaller than %d bytes", p.LargerBytes, p.SmallerBytes)
 	case p.GetExpire() &&
-		(p.Pin != nil || p.Replicas != nil || p.Free != nil || p.Persist != nil ||
-			p.HotReplicas != nil || p.MoveTo != ""):
+		(p.Pin != nil || p.Replicas != nil || p.Free != nil || p.Persist != nil || p.MoveTo != ""):
 		return refuse("expire cannot be combined with other actions")
 	case p.GetFree() && (p.GetPin() || p.GetReplicas() > 0):
 		return refuse("free cannot be combined with pin or replicas")
@@ -195,9 +186,6 @@ func DescribeActions(p *proto.Policy) string {
 	if p.Replicas != nil {
 		out = append(out, fmt.Sprintf("%d replicas", *p.Replicas))
 	}
-	if p.HotReplicas != nil {
-		out = append(out, fmt.Sprintf("%d replicas while hot", *p.HotReplicas))
-	}
 	if p.MoveTo != "" {
 		out = append(out, "move to "+p.MoveTo)
 	}
@@ -233,10 +221,6 @@ func Decide(all []*proto.Policy, s *dfs.FileStatus, now time.Time) *proto.Policy
 			want.Replicas = p.Replicas
 		}
 
-		// HotReads and HotReplicas belong together, so take both from the same policy.
-		if want.HotReplicas == nil {
-			want.HotReplicas, want.HotReads = p.HotReplicas, p.HotReads
-		}
 		if want.MoveTo == "" {
 			want.MoveTo = p.MoveTo
 		}

@@ -109,8 +109,7 @@ func (s *Scheduler) RunPolicies(now time.Time) {
 	s.policies.Enforced = 0
 	s.policies.Thorough = true
 
-	if e, ok := s.jobs.Get(s.policies.Job); !slices.ContainsFunc(s.policies.Policies, needsRun) &&
-		(!ok || hasEnded(e.job.State)) {
+	if e, ok := s.jobs.Get(s.policies.Job); len(s.policies.Policies) == 0 && (!ok || hasEnded(e.job.State)) {
 		// No run will start, so clear the job ID, or callers would mistake the last run for a new
 		// one.
 		s.policies.Job = 0
@@ -122,7 +121,7 @@ func (s *Scheduler) RunPolicies(now time.Time) {
 
 // policiesDue returns when the next policy run may start, or zero if none is pending.
 func (s *Scheduler) policiesDue() time.Time {
-	if !slices.ContainsFunc(s.policies.Policies, needsRun) {
+	if len(s.policies.Policies) == 0 {
 		return time.Time{}
 	}
 	if e, ok := s.jobs.Get(s.policies.Job); ok && !hasEnded(e.job.State) {
@@ -133,12 +132,6 @@ func (s *Scheduler) policiesDue() time.Time {
 		return time.Unix(0, 0)
 	}
 	return time.Unix(0, s.policies.Next)
-}
-
-// needsRun reports whether a policy is enforced by the periodic job that scans files (a policy
-// run). Replication of hot files is applied continuously instead.
-func needsRun(p *proto.Policy) bool {
-	return p.Pin != nil || p.Replicas != nil || p.Free != nil || p.Persist != nil || p.Expire != nil || p.MoveTo != ""
 }
 
 // startPolicyRun starts a policy run if one is due. For each distinct pattern, a run first syncs
@@ -153,7 +146,7 @@ func (s *Scheduler) startPolicyRun(now time.Time) {
 	var roots []*proto.JobRoot
 	for _, p := range s.policies.Policies {
 		root, err := RootOf(p.Pattern)
-		if err == nil && needsRun(p) && !slices.ContainsFunc(roots, func(r *proto.JobRoot) bool {
+		if err == nil && !slices.ContainsFunc(roots, func(r *proto.JobRoot) bool {
 			return r.Pattern == root.Pattern
 		}) {
 			roots = append(roots, &proto.JobRoot{Path: root.Path, Pattern: root.Pattern, SyncOnly: true}, root)

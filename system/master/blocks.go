@@ -41,8 +41,8 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 			"the first message must carry the worker's id and address")
 	}
 
-	longest := max(len(first.Worker.Id), len(first.Worker.Address))
-	if err := dfs.CheckSize("the worker's ID or address", longest, dfs.MaxWorkerNameBytes); err != nil {
+	longest := max(len(first.Worker.Id), len(first.Worker.Address), len(first.Worker.Machine), len(first.Worker.Zone))
+	if err := dfs.CheckSize("the worker's ID, address, machine or zone", longest, dfs.MaxWorkerNameBytes); err != nil {
 		return err
 	}
 	if err := m.checkWorkerCall(stream.Context()); err != nil {
@@ -153,7 +153,6 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	}
 
 	l.persister.Report(req.Persisted)
-	l.hotFiles.Report(req.HotFiles)
 	l.activity.AddTraffic(m.h.Now(), req.Worker, req.Traffic)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))
 	response.Position = m.historyPosition()

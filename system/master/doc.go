@@ -7,7 +7,7 @@
 //
 //	restore       holds old orders and verifies metadata after a restore
 //	ops           executes metadata operations; its table lists them all
-//	replication   repairs, decommissioning and replicas of hot files
+//	replication   repairs and decommissioning
 //	persister     writes ASYNC_THROUGH files to under stores
 //	jobmaster     the job scheduler and job validation
 //	coherence     callback streams and cache leases

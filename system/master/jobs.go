@@ -47,7 +47,7 @@ func (s *jobsServer) DropMisplaced(
 	}
 
 	res, err := replication.DropMisplaced(ctx, l.blocks, n,
-		job.CapReplicas(max(r.Replicas, n.ReplicationMin, l.hotFiles.Replicas(n.ID), 1), n.ReplicationMax))
+		job.CapReplicas(max(r.Replicas, n.ReplicationMin, 1), n.ReplicationMax))
 	return res, rpc.ToStatus(err)
 }
 

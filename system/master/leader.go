@@ -56,7 +56,6 @@ type leader struct {
 	accesses       *accesstime.Recorder
 	persister      *persister.Persister
 	jobs           *jobmaster.Service
-	hotFiles       *replication.HotFiles
 	activity       *activity.Recorder
 	repairer       *replication.Repairer
 	decommissioner *replication.Decommissioner
@@ -157,7 +156,6 @@ func (m *Master) assemble(l *leader) error {
 	l.jobs = jobmaster.New(l.Epoch, m.cfg.JobHistory, &m.jobTotals, l.stores.Hangs)
 	l.accesses = accesstime.New(l.Epoch)
 	l.persister = persister.New(l.Epoch, l.blocks, l.stores, l.commits)
-	l.hotFiles = replication.NewHotFiles(l.Epoch, l.blocks, l.jobs, l.leases)
 	l.repairer = replication.NewRepairer(l.Epoch, l.blocks, l.jobs)
 	l.Evaluator.OnReplicated(func(before, after *inodestore.Inode) {
 		l.blocks.UpdateTracking(before, after)
@@ -166,7 +164,7 @@ func (m *Master) assemble(l *leader) error {
 	l.decommissioner = replication.NewDecommissioner(l.Epoch, l.blocks, l.jobs)
 
 	l.executor = ops.New(l.Epoch, ops.Config{
-		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence, HotFiles: l.hotFiles,
+		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
 		Secrets: m.cfg.Security.Secrets, Commits: l.commits,
 		DiskFault: func() error { return m.journal.Status().Fault },
@@ -202,7 +200,6 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
 	l.Every("persist", persistInterval, l.persister.Schedule)
 	l.Every("decommission", scanInterval, l.decommissioner.Scan)
-	l.Every("update-hot-files", scanInterval, l.hotFiles.Update)
 	l.Every("log-accesses", scanInterval, l.accesses.Flush)
 	l.Every("rotate-keys", rotationInterval, func() {
 		_ = m.authority.RotateIfDue(l.Ctx, l.Evaluator) // It fails only if the epoch is ending.

@@ -77,7 +77,7 @@ func StartGateway(h host.Host, cfg *config.Config, log *slog.Logger) (_ *Gateway
 	g := &Gateway{masters: admin.NewMasters(h, c.Masters, c.Timeout), audit: auditFile, monitor: monitor}
 	settings := wiring.ConfigureClient(&cfg.Client, client.Config{
 		Masters: c.Masters, Identity: dfs.Identity{User: cmp.Or(c.User, own)},
-		Name: "forebay gateway on " + machine,
+		Name: "forebay gateway on " + machine, Machine: cfg.Locality.Machine, Zone: cfg.Locality.Zone,
 	})
 	g.client, err = hostclient.On(h, settings)
 	if err == nil {

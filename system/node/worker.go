@@ -82,7 +82,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	w := &Worker{h: h, server: server, security: secure, monitor: monitor, drain: c.Drain}
 	requests := monitor.Metrics.Part("worker").Requests("RPCs, each of which may be a whole stream", kindResults)
 
-	if err := w.open(c, newStoreOpener(h, d, monitor.Metrics), log); err != nil {
+	if err := w.open(cfg, newStoreOpener(h, d, monitor.Metrics), log); err != nil {
 		ctx, cancel := h.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
 		_ = w.Stop(ctx) // The error from open is the relevant one.
@@ -100,7 +100,8 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 
 // open creates the client, recovers the tiers and starts the HTTP server. The HTTP server starts
 // last, so a health check succeeds only after recovery. On error, the caller must call Stop.
-func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) error {
+func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger) error {
+	c := &cfg.Worker
 	var err error
 	w.address, err = advertisedAddress(c.Advertise, c.Address, w.server.Addr(), "")
 	if err != nil {
@@ -123,7 +124,7 @@ func (w *Worker) open(c *config.Worker, stores *storeOpener, log *slog.Logger) e
 		OpenUFS: func(ctx context.Context, m *proto.Mount) (ufs.Store, error) {
 			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},
-		Diagnostics: w.monitor.diagnostics,
+		Diagnostics: w.monitor.diagnostics, Machine: cfg.Locality.Machine, Zone: cfg.Locality.Zone,
 	})
 
 	makeAbsolute(settings.Tiers)

@@ -80,7 +80,7 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 }
 
 // FirstFor returns the n workers that readers try first for block b, given an encoded pb.Placement
-// and its version. It ignores the extra replicas of frequently read files.
+// and its version.
 func FirstFor(version uint64, placement []byte, b dfs.BlockID, n int) ([]dfs.WorkerID, error) {
 	r, err := rings.get(version, placement)
 	if err != nil {

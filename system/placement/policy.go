@@ -14,9 +14,6 @@ type Policy interface {
 	// Score returns how well w suits b, as a finite number. Readers and writers try the workers
 	// with the highest scores first. Only the ID, the address and the capacity of w are set.
 	Score(b dfs.BlockID, w *Worker) float64
-	// Spread returns the number of highest-scoring workers among which a reader of a persisted file
-	// chooses at random. Each of them then caches the block. Values below 2 mean the first worker.
-	Spread() int
 }
 
 var policies registry.Registry[Policy]
@@ -24,7 +21,6 @@ var policies registry.Registry[Policy]
 func init() {
 	Register("rendezvous", Rendezvous{})
 	Register("whole-file", wholeFile{})
-	Register("spread-4", Rendezvous{Workers: 4})
 }
 
 // Register makes a policy available as a value of the configuration key master.placement. Masters,
@@ -43,18 +39,13 @@ func Names() []string { return policies.Names() }
 //
 // Workers are weighted by capacity rather than by free space, because placement must not change
 // with every block that is written.
-type Rendezvous struct {
-	Workers int // number of top-ranked workers over which reads are spread; 0 means 1
-}
+type Rendezvous struct{}
 
 // Score implements Policy. The score is -capacity/ln(u), with u uniform in (0,1) (Schindelhauer and
 // Schomaker, SPAA 2005).
 func (Rendezvous) Score(b dfs.BlockID, w *Worker) float64 {
 	return -weight(w) / math.Log(uniform(workerSeed(w.ID), blockSeed(b)))
 }
-
-// Spread implements Policy.
-func (r Rendezvous) Spread() int { return r.Workers }
 
 // wholeFile places all blocks of a file on the same workers.
 type wholeFile struct{ Rendezvous }

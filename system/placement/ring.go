@@ -118,9 +118,6 @@ func newRing(workers []Worker, p Policy) *Ring {
 	return r
 }
 
-// Spread returns the number of highest-ranked workers among which readers choose at random.
-func (r *Ring) Spread() int { return min(r.policy.Spread(), len(r.workers)) }
-
 // SmallestCapacityBytes returns the lowest capacity of a worker that has any, or 0.
 func (r *Ring) SmallestCapacityBytes() int64 { return r.smallestBytes }
 

@@ -85,7 +85,7 @@ func (x WorkerCommand_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WorkerCommand_Action.Descriptor instead.
 func (WorkerCommand_Action) EnumDescriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{16, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // Standing tells which blocks a worker may hold for others. See placement.Standing.
@@ -869,9 +869,8 @@ type HeartbeatRequest struct {
 	Removed   []*CachedFile          `protobuf:"bytes,5,rep,name=removed,proto3" json:"removed,omitempty"`
 	Persisted []*PersistResult       `protobuf:"bytes,6,rep,name=persisted,proto3" json:"persisted,omitempty"`
 	// The sequence of the last HeartbeatResponse whose commands the worker accepted.
-	AckedSequence uint64       `protobuf:"varint,7,opt,name=acked_sequence,json=ackedSequence,proto3" json:"acked_sequence,omitempty"`
-	HotFiles      []*FileReads `protobuf:"bytes,8,rep,name=hot_files,json=hotFiles,proto3" json:"hot_files,omitempty"`                 // the files read most often since the last heartbeat
-	WritesStopped bool         `protobuf:"varint,9,opt,name=writes_stopped,json=writesStopped,proto3" json:"writes_stopped,omitempty"` // the worker accepts no writes and has reported all its blocks
+	AckedSequence uint64 `protobuf:"varint,7,opt,name=acked_sequence,json=ackedSequence,proto3" json:"acked_sequence,omitempty"`
+	WritesStopped bool   `protobuf:"varint,9,opt,name=writes_stopped,json=writesStopped,proto3" json:"writes_stopped,omitempty"` // the worker accepts no writes and has reported all its blocks
 	// Files that were read, oldest first. The worker resends those that the leader does not accept.
 	Accessed []*FileAccess `protobuf:"bytes,10,rep,name=accessed,proto3" json:"accessed,omitempty"`
 	// The IDs of under-store mounts for which the worker had to drop entries of accessed. The ID 0
@@ -969,13 +968,6 @@ func (x *HeartbeatRequest) GetAckedSequence() uint64 {
 		return x.AckedSequence
 	}
 	return 0
-}
-
-func (x *HeartbeatRequest) GetHotFiles() []*FileReads {
-	if x != nil {
-		return x.HotFiles
-	}
-	return nil
 }
 
 func (x *HeartbeatRequest) GetWritesStopped() bool {
@@ -1146,75 +1138,6 @@ func (x *Traffic) GetFiles() []*Traffic_File {
 	return nil
 }
 
-// FileReads counts the reads of a file.
-type FileReads struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	MountId       uint64                 `protobuf:"varint,2,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
-	UfsPath       string                 `protobuf:"bytes,3,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
-	Reads         int64                  `protobuf:"varint,4,opt,name=reads,proto3" json:"reads,omitempty"` // the file was read at least this many times
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FileReads) Reset() {
-	*x = FileReads{}
-	mi := &file_blocks_proto_msgTypes[13]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FileReads) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FileReads) ProtoMessage() {}
-
-func (x *FileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[13]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FileReads.ProtoReflect.Descriptor instead.
-func (*FileReads) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{13}
-}
-
-func (x *FileReads) GetInode() uint64 {
-	if x != nil {
-		return x.Inode
-	}
-	return 0
-}
-
-func (x *FileReads) GetMountId() uint64 {
-	if x != nil {
-		return x.MountId
-	}
-	return 0
-}
-
-func (x *FileReads) GetUfsPath() string {
-	if x != nil {
-		return x.UfsPath
-	}
-	return ""
-}
-
-func (x *FileReads) GetReads() int64 {
-	if x != nil {
-		return x.Reads
-	}
-	return 0
-}
-
 type HeartbeatResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The leader does not recognize the request's lease, so the worker must register again.
@@ -1242,7 +1165,7 @@ type HeartbeatResponse struct {
 
 func (x *HeartbeatResponse) Reset() {
 	*x = HeartbeatResponse{}
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1254,7 +1177,7 @@ func (x *HeartbeatResponse) String() string {
 func (*HeartbeatResponse) ProtoMessage() {}
 
 func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[14]
+	mi := &file_blocks_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1267,7 +1190,7 @@ func (x *HeartbeatResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResponse.ProtoReflect.Descriptor instead.
 func (*HeartbeatResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{14}
+	return file_blocks_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *HeartbeatResponse) GetRegister() bool {
@@ -1372,7 +1295,7 @@ type ShareTable struct {
 
 func (x *ShareTable) Reset() {
 	*x = ShareTable{}
-	mi := &file_blocks_proto_msgTypes[15]
+	mi := &file_blocks_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1307,7 @@ func (x *ShareTable) String() string {
 func (*ShareTable) ProtoMessage() {}
 
 func (x *ShareTable) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[15]
+	mi := &file_blocks_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1320,7 @@ func (x *ShareTable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable.ProtoReflect.Descriptor instead.
 func (*ShareTable) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{15}
+	return file_blocks_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ShareTable) GetVersion() uint64 {
@@ -1437,7 +1360,7 @@ type WorkerCommand struct {
 
 func (x *WorkerCommand) Reset() {
 	*x = WorkerCommand{}
-	mi := &file_blocks_proto_msgTypes[16]
+	mi := &file_blocks_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1449,7 +1372,7 @@ func (x *WorkerCommand) String() string {
 func (*WorkerCommand) ProtoMessage() {}
 
 func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[16]
+	mi := &file_blocks_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1462,7 +1385,7 @@ func (x *WorkerCommand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerCommand.ProtoReflect.Descriptor instead.
 func (*WorkerCommand) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{16}
+	return file_blocks_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WorkerCommand) GetAction() WorkerCommand_Action {
@@ -1558,7 +1481,7 @@ type PersistResult struct {
 
 func (x *PersistResult) Reset() {
 	*x = PersistResult{}
-	mi := &file_blocks_proto_msgTypes[17]
+	mi := &file_blocks_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1570,7 +1493,7 @@ func (x *PersistResult) String() string {
 func (*PersistResult) ProtoMessage() {}
 
 func (x *PersistResult) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[17]
+	mi := &file_blocks_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1583,7 +1506,7 @@ func (x *PersistResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PersistResult.ProtoReflect.Descriptor instead.
 func (*PersistResult) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{17}
+	return file_blocks_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PersistResult) GetInode() uint64 {
@@ -1651,7 +1574,7 @@ type MountsRequest struct {
 
 func (x *MountsRequest) Reset() {
 	*x = MountsRequest{}
-	mi := &file_blocks_proto_msgTypes[18]
+	mi := &file_blocks_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1586,7 @@ func (x *MountsRequest) String() string {
 func (*MountsRequest) ProtoMessage() {}
 
 func (x *MountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[18]
+	mi := &file_blocks_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1599,7 @@ func (x *MountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsRequest.ProtoReflect.Descriptor instead.
 func (*MountsRequest) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{18}
+	return file_blocks_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *MountsRequest) GetId() uint64 {
@@ -1695,7 +1618,7 @@ type MountsResponse struct {
 
 func (x *MountsResponse) Reset() {
 	*x = MountsResponse{}
-	mi := &file_blocks_proto_msgTypes[19]
+	mi := &file_blocks_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1707,7 +1630,7 @@ func (x *MountsResponse) String() string {
 func (*MountsResponse) ProtoMessage() {}
 
 func (x *MountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[19]
+	mi := &file_blocks_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1720,7 +1643,7 @@ func (x *MountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountsResponse.ProtoReflect.Descriptor instead.
 func (*MountsResponse) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{19}
+	return file_blocks_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *MountsResponse) GetMounts() []*Mount {
@@ -1742,7 +1665,7 @@ type Traffic_File struct {
 
 func (x *Traffic_File) Reset() {
 	*x = Traffic_File{}
-	mi := &file_blocks_proto_msgTypes[20]
+	mi := &file_blocks_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1754,7 +1677,7 @@ func (x *Traffic_File) String() string {
 func (*Traffic_File) ProtoMessage() {}
 
 func (x *Traffic_File) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[20]
+	mi := &file_blocks_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1809,7 +1732,7 @@ type ShareTable_Root struct {
 
 func (x *ShareTable_Root) Reset() {
 	*x = ShareTable_Root{}
-	mi := &file_blocks_proto_msgTypes[21]
+	mi := &file_blocks_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1821,7 +1744,7 @@ func (x *ShareTable_Root) String() string {
 func (*ShareTable_Root) ProtoMessage() {}
 
 func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[21]
+	mi := &file_blocks_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1834,7 +1757,7 @@ func (x *ShareTable_Root) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable_Root.ProtoReflect.Descriptor instead.
 func (*ShareTable_Root) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{15, 0}
+	return file_blocks_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *ShareTable_Root) GetMountId() uint64 {
@@ -1863,7 +1786,7 @@ type ShareTable_Entry struct {
 
 func (x *ShareTable_Entry) Reset() {
 	*x = ShareTable_Entry{}
-	mi := &file_blocks_proto_msgTypes[22]
+	mi := &file_blocks_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1875,7 +1798,7 @@ func (x *ShareTable_Entry) String() string {
 func (*ShareTable_Entry) ProtoMessage() {}
 
 func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
-	mi := &file_blocks_proto_msgTypes[22]
+	mi := &file_blocks_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1888,7 +1811,7 @@ func (x *ShareTable_Entry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTable_Entry.ProtoReflect.Descriptor instead.
 func (*ShareTable_Entry) Descriptor() ([]byte, []int) {
-	return file_blocks_proto_rawDescGZIP(), []int{15, 1}
+	return file_blocks_proto_rawDescGZIP(), []int{14, 1}
 }
 
 func (x *ShareTable_Entry) GetId() uint64 {
@@ -1982,7 +1905,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\x12.\n" +
 	"\x06shares\x18\x04 \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
 	"\x06filter\x18\x05 \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\x124\n" +
-	"\amembers\x18\x06 \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\"\xd5\x06\n" +
+	"\amembers\x18\x06 \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\"\xa1\x06\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1990,8 +1913,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05added\x18\x04 \x03(\v2\x16.forebay.v1.CachedFileR\x05added\x120\n" +
 	"\aremoved\x18\x05 \x03(\v2\x16.forebay.v1.CachedFileR\aremoved\x127\n" +
 	"\tpersisted\x18\x06 \x03(\v2\x19.forebay.v1.PersistResultR\tpersisted\x12%\n" +
-	"\x0eacked_sequence\x18\a \x01(\x04R\rackedSequence\x122\n" +
-	"\thot_files\x18\b \x03(\v2\x15.forebay.v1.FileReadsR\bhotFiles\x12%\n" +
+	"\x0eacked_sequence\x18\a \x01(\x04R\rackedSequence\x12%\n" +
 	"\x0ewrites_stopped\x18\t \x01(\bR\rwritesStopped\x122\n" +
 	"\baccessed\x18\n" +
 	" \x03(\v2\x16.forebay.v1.FileAccessR\baccessed\x12#\n" +
@@ -2020,12 +1942,7 @@ const file_blocks_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"m\n" +
-	"\tFileReads\x12\x14\n" +
-	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
-	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
-	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05reads\x18\x04 \x01(\x03R\x05reads\"\x97\x04\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\x97\x04\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
@@ -2119,7 +2036,7 @@ func file_blocks_proto_rawDescGZIP() []byte {
 }
 
 var file_blocks_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_blocks_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_blocks_proto_goTypes = []any{
 	(WorkerCommand_Action)(0), // 0: forebay.v1.WorkerCommand.Action
 	(*Standing)(nil),          // 1: forebay.v1.Standing
@@ -2135,79 +2052,77 @@ var file_blocks_proto_goTypes = []any{
 	(*RegisterResponse)(nil),  // 11: forebay.v1.RegisterResponse
 	(*HeartbeatRequest)(nil),  // 12: forebay.v1.HeartbeatRequest
 	(*Traffic)(nil),           // 13: forebay.v1.Traffic
-	(*FileReads)(nil),         // 14: forebay.v1.FileReads
-	(*HeartbeatResponse)(nil), // 15: forebay.v1.HeartbeatResponse
-	(*ShareTable)(nil),        // 16: forebay.v1.ShareTable
-	(*WorkerCommand)(nil),     // 17: forebay.v1.WorkerCommand
-	(*PersistResult)(nil),     // 18: forebay.v1.PersistResult
-	(*MountsRequest)(nil),     // 19: forebay.v1.MountsRequest
-	(*MountsResponse)(nil),    // 20: forebay.v1.MountsResponse
-	(*Traffic_File)(nil),      // 21: forebay.v1.Traffic.File
-	(*ShareTable_Root)(nil),   // 22: forebay.v1.ShareTable.Root
-	(*ShareTable_Entry)(nil),  // 23: forebay.v1.ShareTable.Entry
-	(*WorkerInfo)(nil),        // 24: forebay.v1.WorkerInfo
-	(*Cluster)(nil),           // 25: forebay.v1.Cluster
-	(*Error)(nil),             // 26: forebay.v1.Error
-	(*TierInfo)(nil),          // 27: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 28: forebay.v1.FileAccess
-	(*ShareUsage)(nil),        // 29: forebay.v1.ShareUsage
-	(*Handover)(nil),          // 30: forebay.v1.Handover
-	(*PreparedWrite)(nil),     // 31: forebay.v1.PreparedWrite
-	(*Mount)(nil),             // 32: forebay.v1.Mount
+	(*HeartbeatResponse)(nil), // 14: forebay.v1.HeartbeatResponse
+	(*ShareTable)(nil),        // 15: forebay.v1.ShareTable
+	(*WorkerCommand)(nil),     // 16: forebay.v1.WorkerCommand
+	(*PersistResult)(nil),     // 17: forebay.v1.PersistResult
+	(*MountsRequest)(nil),     // 18: forebay.v1.MountsRequest
+	(*MountsResponse)(nil),    // 19: forebay.v1.MountsResponse
+	(*Traffic_File)(nil),      // 20: forebay.v1.Traffic.File
+	(*ShareTable_Root)(nil),   // 21: forebay.v1.ShareTable.Root
+	(*ShareTable_Entry)(nil),  // 22: forebay.v1.ShareTable.Entry
+	(*WorkerInfo)(nil),        // 23: forebay.v1.WorkerInfo
+	(*Cluster)(nil),           // 24: forebay.v1.Cluster
+	(*Error)(nil),             // 25: forebay.v1.Error
+	(*TierInfo)(nil),          // 26: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 27: forebay.v1.FileAccess
+	(*ShareUsage)(nil),        // 28: forebay.v1.ShareUsage
+	(*Handover)(nil),          // 29: forebay.v1.Handover
+	(*PreparedWrite)(nil),     // 30: forebay.v1.PreparedWrite
+	(*Mount)(nil),             // 31: forebay.v1.Mount
 }
 var file_blocks_proto_depIdxs = []int32{
 	1,  // 0: forebay.v1.MembersSummary.standing:type_name -> forebay.v1.Standing
-	24, // 1: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
-	25, // 2: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
+	23, // 1: forebay.v1.IdentifyRequest.worker:type_name -> forebay.v1.WorkerInfo
+	24, // 2: forebay.v1.IdentifyRequest.cluster:type_name -> forebay.v1.Cluster
 	5,  // 3: forebay.v1.IdentifyRequest.seen:type_name -> forebay.v1.HistoryPosition
-	26, // 4: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
-	25, // 5: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
+	25, // 4: forebay.v1.IdentifyResponse.refusal:type_name -> forebay.v1.Error
+	24, // 5: forebay.v1.IdentifyResponse.cluster:type_name -> forebay.v1.Cluster
 	5,  // 6: forebay.v1.IdentifyResponse.position:type_name -> forebay.v1.HistoryPosition
 	8,  // 7: forebay.v1.ReportFilter.derived:type_name -> forebay.v1.ReportFilter
-	24, // 8: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
+	23, // 8: forebay.v1.RegisterRequest.worker:type_name -> forebay.v1.WorkerInfo
 	9,  // 9: forebay.v1.RegisterRequest.files:type_name -> forebay.v1.CachedFile
 	1,  // 10: forebay.v1.RegisterRequest.standing:type_name -> forebay.v1.Standing
-	17, // 11: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
-	16, // 12: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
+	16, // 11: forebay.v1.RegisterResponse.commands:type_name -> forebay.v1.WorkerCommand
+	15, // 12: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
 	8,  // 13: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
 	4,  // 14: forebay.v1.RegisterResponse.members:type_name -> forebay.v1.MembersSummary
-	27, // 15: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	26, // 15: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
 	9,  // 16: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
 	9,  // 17: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	18, // 18: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	14, // 19: forebay.v1.HeartbeatRequest.hot_files:type_name -> forebay.v1.FileReads
-	28, // 20: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	13, // 21: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
-	29, // 22: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
-	1,  // 23: forebay.v1.HeartbeatRequest.standing:type_name -> forebay.v1.Standing
-	30, // 24: forebay.v1.HeartbeatRequest.handover:type_name -> forebay.v1.Handover
-	21, // 25: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
-	17, // 26: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	5,  // 27: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	16, // 28: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
-	8,  // 29: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
-	4,  // 30: forebay.v1.HeartbeatResponse.members:type_name -> forebay.v1.MembersSummary
-	23, // 31: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
-	0,  // 32: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	26, // 33: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	31, // 34: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
-	32, // 35: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	22, // 36: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
-	6,  // 37: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	10, // 38: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	12, // 39: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	19, // 40: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	2,  // 41: forebay.v1.Blocks.GetMembers:input_type -> forebay.v1.GetMembersRequest
-	7,  // 42: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	11, // 43: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	15, // 44: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	20, // 45: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	3,  // 46: forebay.v1.Blocks.GetMembers:output_type -> forebay.v1.Members
-	42, // [42:47] is the sub-list for method output_type
-	37, // [37:42] is the sub-list for method input_type
-	37, // [37:37] is the sub-list for extension type_name
-	37, // [37:37] is the sub-list for extension extendee
-	0,  // [0:37] is the sub-list for field type_name
+	17, // 18: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	27, // 19: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	13, // 20: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	28, // 21: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
+	1,  // 22: forebay.v1.HeartbeatRequest.standing:type_name -> forebay.v1.Standing
+	29, // 23: forebay.v1.HeartbeatRequest.handover:type_name -> forebay.v1.Handover
+	20, // 24: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	16, // 25: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	5,  // 26: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	15, // 27: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
+	8,  // 28: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
+	4,  // 29: forebay.v1.HeartbeatResponse.members:type_name -> forebay.v1.MembersSummary
+	22, // 30: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
+	0,  // 31: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	25, // 32: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	30, // 33: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	31, // 34: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	21, // 35: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
+	6,  // 36: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	10, // 37: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	12, // 38: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	18, // 39: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	2,  // 40: forebay.v1.Blocks.GetMembers:input_type -> forebay.v1.GetMembersRequest
+	7,  // 41: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	11, // 42: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	14, // 43: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	19, // 44: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	3,  // 45: forebay.v1.Blocks.GetMembers:output_type -> forebay.v1.Members
+	41, // [41:46] is the sub-list for method output_type
+	36, // [36:41] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_blocks_proto_init() }
@@ -2222,7 +2137,7 @@ func file_blocks_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_blocks_proto_rawDesc), len(file_blocks_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

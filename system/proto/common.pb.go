@@ -631,7 +631,6 @@ type FileStatus struct {
 	CachedBytes        int64                  `protobuf:"varint,24,opt,name=cached_bytes,json=cachedBytes,proto3" json:"cached_bytes,omitempty"`
 	CachedUncertain    bool                   `protobuf:"varint,42,opt,name=cached_uncertain,json=cachedUncertain,proto3" json:"cached_uncertain,omitempty"` // a worker did not answer, so cached_bytes may be too low
 	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                                  // the caller may not read the content or the user's extended attributes
-	HotReplicas        int32                  `protobuf:"varint,26,opt,name=hot_replicas,json=hotReplicas,proto3" json:"hot_replicas,omitempty"`             // the number of workers that serve a hot file; not set in listings
 	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`                // 0 unless requested
 	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                            // the link count; 0 for a file that never had a hard link
 	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`                // 0 if the attributes never changed
@@ -868,13 +867,6 @@ func (x *FileStatus) GetUnreadable() bool {
 		return x.Unreadable
 	}
 	return false
-}
-
-func (x *FileStatus) GetHotReplicas() int32 {
-	if x != nil {
-		return x.HotReplicas
-	}
-	return 0
 }
 
 func (x *FileStatus) GetAccessTime() int64 {
@@ -1957,7 +1949,7 @@ const file_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xbd\t\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\x9a\t\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1993,8 +1985,7 @@ const file_common_proto_rawDesc = "" +
 	"\x10cached_uncertain\x18* \x01(\bR\x0fcachedUncertain\x12\x1e\n" +
 	"\n" +
 	"unreadable\x18\x19 \x01(\bR\n" +
-	"unreadable\x12!\n" +
-	"\fhot_replicas\x18\x1a \x01(\x05R\vhotReplicas\x12\x1f\n" +
+	"unreadable\x12\x1f\n" +
 	"\vaccess_time\x18\x1b \x01(\x03R\n" +
 	"accessTime\x12\x14\n" +
 	"\x05links\x18\x1c \x01(\rR\x05links\x12\x1f\n" +

@@ -319,13 +319,6 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0xd8
 	}
-	if m.HotReplicas != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HotReplicas))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xd0
-	}
 	if m.Unreadable {
 		i--
 		if m.Unreadable {
@@ -1591,9 +1584,6 @@ func (m *FileStatus) SizeVT() (n int) {
 	}
 	if m.Unreadable {
 		n += 3
-	}
-	if m.HotReplicas != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.HotReplicas))
 	}
 	if m.AccessTime != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.AccessTime))
@@ -3220,25 +3210,6 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Unreadable = bool(v != 0)
-		case 26:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field HotReplicas", wireType)
-			}
-			m.HotReplicas = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.HotReplicas |= int32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 27:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field AccessTime", wireType)

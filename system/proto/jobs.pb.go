@@ -1167,14 +1167,11 @@ type Policy struct {
 	UnreadNs     int64                  `protobuf:"varint,7,opt,name=unread_ns,json=unreadNs,proto3" json:"unread_ns,omitempty"` // not read for this long
 	ReadNs       int64                  `protobuf:"varint,8,opt,name=read_ns,json=readNs,proto3" json:"read_ns,omitempty"`       // read within this time
 	// The actions. An unset action is left to later policies.
-	Pin         *bool  `protobuf:"varint,10,opt,name=pin,proto3,oneof" json:"pin,omitempty"`
-	Replicas    *int32 `protobuf:"varint,11,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"`                          // minimum number of replicas
-	Free        *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`                                  // drop cached copies
-	Persist     *bool  `protobuf:"varint,13,opt,name=persist,proto3,oneof" json:"persist,omitempty"`                            // write it to the under store
-	Expire      *bool  `protobuf:"varint,14,opt,name=expire,proto3,oneof" json:"expire,omitempty"`                              // remove it, from the under store too
-	HotReplicas *int32 `protobuf:"varint,15,opt,name=hot_replicas,json=hotReplicas,proto3,oneof" json:"hot_replicas,omitempty"` // maximum replicas while the file is read frequently
-	// The reads per second that justify each replica of a hot file. 0 selects the default.
-	HotReads int32 `protobuf:"varint,16,opt,name=hot_reads,json=hotReads,proto3" json:"hot_reads,omitempty"`
+	Pin      *bool  `protobuf:"varint,10,opt,name=pin,proto3,oneof" json:"pin,omitempty"`
+	Replicas *int32 `protobuf:"varint,11,opt,name=replicas,proto3,oneof" json:"replicas,omitempty"` // minimum number of replicas
+	Free     *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`         // drop cached copies
+	Persist  *bool  `protobuf:"varint,13,opt,name=persist,proto3,oneof" json:"persist,omitempty"`   // write it to the under store
+	Expire   *bool  `protobuf:"varint,14,opt,name=expire,proto3,oneof" json:"expire,omitempty"`     // remove it, from the under store too
 	// Move the file's content below this directory, and leave a symbolic link in its place.
 	MoveTo string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`
 	// The policy neither persists, moves nor expires files; see HeldOrder. Only the leader sets it.
@@ -1302,20 +1299,6 @@ func (x *Policy) GetExpire() bool {
 		return *x.Expire
 	}
 	return false
-}
-
-func (x *Policy) GetHotReplicas() int32 {
-	if x != nil && x.HotReplicas != nil {
-		return *x.HotReplicas
-	}
-	return 0
-}
-
-func (x *Policy) GetHotReads() int32 {
-	if x != nil {
-		return x.HotReads
-	}
-	return 0
 }
 
 func (x *Policy) GetMoveTo() string {
@@ -3048,7 +3031,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\aworkers\x18\x02 \x03(\tR\aworkers\x12\x16\n" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\"S\n" +
 	"\x14DecommissionResponse\x12;\n" +
-	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"\xb3\x04\n" +
+	"\aworkers\x18\x01 \x03(\v2!.forebay.v1.DecommissioningWorkerR\aworkers\"\xdd\x03\n" +
 	"\x06Policy\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x19\n" +
@@ -3064,9 +3047,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\breplicas\x18\v \x01(\x05H\x01R\breplicas\x88\x01\x01\x12\x17\n" +
 	"\x04free\x18\f \x01(\bH\x02R\x04free\x88\x01\x01\x12\x1d\n" +
 	"\apersist\x18\r \x01(\bH\x03R\apersist\x88\x01\x01\x12\x1b\n" +
-	"\x06expire\x18\x0e \x01(\bH\x04R\x06expire\x88\x01\x01\x12&\n" +
-	"\fhot_replicas\x18\x0f \x01(\x05H\x05R\vhotReplicas\x88\x01\x01\x12\x1b\n" +
-	"\thot_reads\x18\x10 \x01(\x05R\bhotReads\x12\x17\n" +
+	"\x06expire\x18\x0e \x01(\bH\x04R\x06expire\x88\x01\x01\x12\x17\n" +
 	"\amove_to\x18\x11 \x01(\tR\x06moveTo\x12\x12\n" +
 	"\x04held\x18\x12 \x01(\bR\x04heldB\x06\n" +
 	"\x04_pinB\v\n" +
@@ -3074,8 +3055,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05_freeB\n" +
 	"\n" +
 	"\b_persistB\t\n" +
-	"\a_expireB\x0f\n" +
-	"\r_hot_replicas\"\xdb\x01\n" +
+	"\a_expire\"\xdb\x01\n" +
 	"\tPolicySet\x12.\n" +
 	"\bpolicies\x18\x01 \x03(\v2\x12.forebay.v1.PolicyR\bpolicies\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x12\n" +

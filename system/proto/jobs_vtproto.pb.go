@@ -933,18 +933,6 @@ func (m *Policy) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x8a
 	}
-	if m.HotReads != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.HotReads))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0x80
-	}
-	if m.HotReplicas != nil {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.HotReplicas))
-		i--
-		dAtA[i] = 0x78
-	}
 	if m.Expire != nil {
 		i--
 		if *m.Expire {
@@ -2960,12 +2948,6 @@ func (m *Policy) SizeVT() (n int) {
 	}
 	if m.Expire != nil {
 		n += 2
-	}
-	if m.HotReplicas != nil {
-		n += 1 + protohelpers.SizeOfVarint(uint64(*m.HotReplicas))
-	}
-	if m.HotReads != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.HotReads))
 	}
 	l = len(m.MoveTo)
 	if l > 0 {
@@ -6123,45 +6105,6 @@ func (m *Policy) UnmarshalVT(dAtA []byte) error {
 			}
 			b := bool(v != 0)
 			m.Expire = &b
-		case 15:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field HotReplicas", wireType)
-			}
-			var v int32
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.HotReplicas = &v
-		case 16:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field HotReads", wireType)
-			}
-			m.HotReads = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.HotReads |= int32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 17:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field MoveTo", wireType)

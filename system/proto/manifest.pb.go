@@ -588,8 +588,9 @@ type SnapshotGrant struct {
 	// The snapshot token, followed by the membership proof of the root chunk. It is empty if the
 	// cluster uses no tokens.
 	Token []byte `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
-	// The client must ask again after this time, measured from its request. If no master answers, it
-	// may go on until the token expires.
+	// The client must ask again after this time, measured from its request. It may go on past the
+	// lease, until the token expires, only if it asked during the lease and no master has answered
+	// since.
 	LeaseNs       int64  `protobuf:"varint,3,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
 	ObjectStore   string `protobuf:"bytes,4,opt,name=object_store,json=objectStore,proto3" json:"object_store,omitempty"` // as in the FileStatus of the snapshot's directory
 	unknownFields protoimpl.UnknownFields

@@ -21,8 +21,8 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable, Ttl: int64(s.TTL),
 		TtlAction: pb.TTLAction(s.TTLAction), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
 		CachedUncertain: s.CachedUncertain,
-		Unreadable:      s.Unreadable, HotReplicas: s.HotReplicas,
-		AccessTime: timeToNanos(s.AccessTime), ObjectStore: s.ObjectStore, StorageClass: s.StorageClass,
+		Unreadable:      s.Unreadable,
+		AccessTime:      timeToNanos(s.AccessTime), ObjectStore: s.ObjectStore, StorageClass: s.StorageClass,
 		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target), Token: []byte(s.Token),
 		Snapshot: snapshotEntryToProto(s.Snapshot),
 	}
@@ -55,7 +55,7 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		ReplicationMax: m.ReplicationMax, ReplicationDurable: m.ReplicationDurable, TTL: time.Duration(m.Ttl),
 		TTLAction: dfs.TTLAction(m.TtlAction), Xattr: m.Xattr, Fingerprint: m.Fingerprint, CachedBytes: m.CachedBytes,
 		CachedUncertain: m.CachedUncertain,
-		Unreadable:      m.Unreadable, HotReplicas: m.HotReplicas, Links: max(int(m.Links), 1),
+		Unreadable:      m.Unreadable, Links: max(int(m.Links), 1),
 		Target: string(m.Target), Token: string(m.Token), ObjectStore: m.ObjectStore, StorageClass: m.StorageClass,
 	}
 

@@ -247,8 +247,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	request := &proto.HeartbeatRequest{
 		Worker: string(w.id), Lease: lease, Tiers: w.store.Tiers(), Persisted: unsent.results,
 		AckedSequence: unsent.ackedSequence,
-		HotFiles:      w.data.TakeHotFiles(), Traffic: w.data.TakeTraffic(),
-	} // HotFiles and Traffic are only hints, so they are not resent after a failure.
+		Traffic:       w.data.TakeTraffic(),
+	} // Traffic is only a hint, so it is not resent after a failure.
 
 	request.Started = w.started.UnixNano()
 	request.Blocks = int64(w.inventory.NumBlocks())

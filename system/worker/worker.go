@@ -59,6 +59,8 @@ type Config struct {
 	Address string        // "host:port" at which clients reach the Data service
 	Tiers   []tier.Config // fastest first
 	Masters []string      // addresses, in any order
+	// Machine and Zone say where the worker runs. The defaults are those of Host.Locality.
+	Machine, Zone string
 	// Diagnostics, if not nil, implements the GetDiagnostics RPC.
 	Diagnostics func(*proto.GetDiagnosticsRequest) *proto.Diagnostics
 	// OpenUFS opens a mount's under store. The worker closes it.
@@ -87,6 +89,9 @@ type Config struct {
 }
 
 func (c *Config) setDefaults() {
+	machine, zone := c.Host.Locality()
+	c.Machine, c.Zone = cmp.Or(c.Machine, machine), cmp.Or(c.Zone, zone)
+
 	if c.HeartbeatInterval == 0 {
 		c.HeartbeatInterval = time.Second
 	}
@@ -160,10 +165,10 @@ type Worker struct {
 // New opens the tiers, recovers their blocks and returns a worker that has not registered yet. It
 // succeeds as long as at least one tier works. On error it releases all resources.
 func New(ctx context.Context, c Config) (*Worker, error) {
-	c.setDefaults()
 	if err := c.check(); err != nil {
 		return nil, err
 	}
+	c.setDefaults()
 
 	h := c.Host
 	w := &Worker{c: c, h: h, log: c.Logger, started: h.Now(), group: host.NewGroup(h, 0),
@@ -302,6 +307,6 @@ func (w *Worker) Stop(ctx context.Context) error {
 func (w *Worker) info() *proto.WorkerInfo {
 	return &proto.WorkerInfo{
 		Id: string(w.id), Address: w.c.Address, Tiers: w.store.Tiers(), Started: w.started.UnixNano(),
-		Version: w.c.Version, Blocks: int64(w.inventory.NumBlocks()),
+		Version: w.c.Version, Blocks: int64(w.inventory.NumBlocks()), Machine: w.c.Machine, Zone: w.c.Zone,
 	}
 }

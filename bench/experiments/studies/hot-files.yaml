@@ -18,8 +18,6 @@ axes:
   hot.share: [0.1, 0.4, 0.7, 0.9]
   placement:
     rendezvous: {}
-    spread-4: {master.placement: spread-4}
-    hot replicas: {policies: [{pattern: /shared, hotReplicas: 4, hotReads: 50}]}
 plots:
   - {name: p50, metric: p50_ms, logY: true, xLabel: share of the reads that go to the hot file}
   - {name: p99, metric: p99_ms, logY: true, xLabel: share of the reads that go to the hot file}

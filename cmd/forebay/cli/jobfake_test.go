@@ -373,7 +373,6 @@ func TestPolicyRequests(t *testing.T) {
 			put("", &pb.Policy{Free: new(true), OlderNs: 2 * day, YoungerNs: 3 * day})},
 		{"add n /p/* --expire --larger-than 1KiB --smaller-than 1MiB",
 			put("", &pb.Policy{Expire: new(true), LargerBytes: 1 << 10, SmallerBytes: 1 << 20})},
-		{"add n /p/* --hot-replicas 3 --hot-reads 50", put("", &pb.Policy{HotReplicas: new(int32(3)), HotReads: 50})},
 		{"rm n", &pb.PoliciesRequest{Remove: "n"}},
 		{"ls", &pb.PoliciesRequest{}},
 		{line: "add n"}, {line: "add n /p --older-than soon --pin"}, {line: "add n /p --larger-than much --pin"},

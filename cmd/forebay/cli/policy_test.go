@@ -16,11 +16,6 @@ func TestPolicies(t *testing.T) {
 	s.ok("fs", "put", "--write-type", "MUST_CACHE", "policy_test.go", "/models/volatile")
 	s.play("", "", []step{
 		{line: "policy run", code: exitNotFound, errs: "there are none"},
-		{line: "policy add shared /models --hot-replicas 3 --hot-reads 50"},
-		{line: "policy run", has: "applied continuously"},
-		{line: "policy explain /models/m", has: "/models/m: 3 replicas while hot"},
-		{line: "policy add x /new --hot-reads 50 --pin", code: exitUsage, errs: "without hot replicas"},
-		{line: "policy rm shared"},
 		{line: "policy add logs /logs/*.log --free"},
 		{line: "policy add models /models --pin --replicas 2 --persist"},
 		{line: "policy add fresh /models --free"},

@@ -22,10 +22,6 @@ func (j Job) Modifies(tree dfs.Path) bool {
 type Policy struct {
 	Pattern  string `yaml:"pattern"`
 	Replicas int32  `yaml:"replicas,omitempty"`
-	// HotReplicas is the maximum number of replicas of a frequently read file.
-	HotReplicas int32 `yaml:"hotReplicas,omitempty"`
-	// HotReads is the number of reads per second that justifies one replica; 0 selects the default.
-	HotReads int32 `yaml:"hotReads,omitempty"`
 
 	OlderThan time.Duration `yaml:"olderThan,omitempty"`
 	MoveTo    string        `yaml:"moveTo,omitempty"`
@@ -34,14 +30,11 @@ type Policy struct {
 // ToProto converts the policy with index i, naming it after its position.
 func (p Policy) ToProto(i int) *proto.Policy {
 	out := &proto.Policy{
-		Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern, HotReads: p.HotReads,
+		Name: fmt.Sprintf("rule-%d", i+1), Pattern: p.Pattern,
 		OlderNs: int64(p.OlderThan), MoveTo: p.MoveTo,
 	}
 	if p.Replicas != 0 {
 		out.Replicas = &p.Replicas
-	}
-	if p.HotReplicas != 0 {
-		out.HotReplicas = &p.HotReplicas
 	}
 	return out
 }

@@ -41,12 +41,10 @@ type FileInfo struct {
 	Fingerprint        string            `json:"fingerprint"`
 	CachedBytes        int64             `json:"cachedBytes"`
 	CachedUncertain    bool              `json:"cachedUncertain,omitempty"`
-	// Number of replicas while the file is read frequently, or 0.
-	HotReplicas int32      `json:"hotReplicas"`
-	Target      string     `json:"target,omitempty"`     // the path that a symbolic link points to
-	AccessTime  *time.Time `json:"accessTime,omitempty"` // accurate to a day; set only on request
-	Links       int        `json:"links"`                // number of hard links
-	InSnapshot  bool       `json:"inSnapshot,omitempty"` // it belongs to a dataset snapshot
+	Target             string            `json:"target,omitempty"`     // the path that a symbolic link points to
+	AccessTime         *time.Time        `json:"accessTime,omitempty"` // accurate to a day; set only on request
+	Links              int               `json:"links"`                // number of hard links
+	InSnapshot         bool              `json:"inSnapshot,omitempty"` // it belongs to a dataset snapshot
 }
 
 // JobInfo is the JSON form of a job. Started and Finished are null until the job starts or
@@ -108,8 +106,6 @@ type PolicyInfo struct {
 	Free        *bool  `json:"free,omitempty"`
 	Persist     *bool  `json:"persist,omitempty"`
 	Expire      *bool  `json:"expire,omitempty"`
-	HotReplicas *int32 `json:"hotReplicas,omitempty"`
-	HotReads    int32  `json:"hotReads,omitempty"`
 	MoveTo      string `json:"moveTo,omitempty"`
 }
 
@@ -164,7 +160,7 @@ func DescribePolicy(p *pb.Policy) PolicyInfo {
 		UnreadFor: span(p.UnreadNs), ReadWithin: span(p.ReadNs), LargerThan: p.LargerBytes,
 		SmallerThan: p.SmallerBytes, Pin: p.Pin, Replicas: p.Replicas, Free: p.Free,
 		Persist: p.Persist, Expire: p.Expire,
-		HotReplicas: p.HotReplicas, HotReads: p.HotReads, MoveTo: p.MoveTo,
+		MoveTo: p.MoveTo,
 	}
 }
 
@@ -184,7 +180,6 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 		TTL:       s.TTL.String(),
 		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
 		CachedUncertain: s.CachedUncertain,
-		HotReplicas:     s.HotReplicas,
 		Target:          s.Symlink(), Links: s.Links,
 	}
 

@@ -176,6 +176,9 @@ func (v *Virtual) NewEvent() host.Event { return &event{v: v} }
 // Rand implements host.Host. It needs no lock, because only one goroutine runs at a time.
 func (v *Virtual) Rand() *rand.Rand { return v.rng }
 
+// Locality implements host.Host.
+func (*Virtual) Locality() (machine, zone string) { return "virtual", "" }
+
 // FileSystem implements host.Host. The file system is in memory and initially empty.
 func (v *Virtual) FileSystem() host.FileSystem { return v.fs }
 

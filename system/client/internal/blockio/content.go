@@ -3,7 +3,6 @@ package blockio
 import (
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 
@@ -26,9 +25,8 @@ const (
 // it. It is safe for concurrent use. mu is not held during RPCs, so two readers may look up the
 // same block.
 type content struct {
-	c         *Client
-	status    *dfs.FileStatus
-	hotOffset uint32 // random; spreads the readers of a file over its replicas
+	c      *Client
+	status *dfs.FileStatus
 
 	throttle Throttle     // may be nil
 	verified *VerifiedSet // may be nil
@@ -45,7 +43,6 @@ type content struct {
 func newContent(c *Client, status *dfs.FileStatus) *content {
 	return &content{
 		c: c, status: status, ref: refOf(status), holders: make(map[uint32][]dfs.WorkerID),
-		hotOffset: c.core.Host.Rand().Uint32(),
 	}
 }
 
@@ -144,19 +141,10 @@ func (t *content) holderUnavailable(index uint32, holders []dfs.WorkerID) error 
 // that have failed recently come last.
 func (t *content) fetchers(live *placement.Ring, index uint32) ([]*Worker, error) {
 	workers := t.c.core.workers
-	hot := max(int(t.status.HotReplicas), live.Spread())
-	ranked := workers.preferred(live.Rank(t.block(index), max(maxCandidates, hot)+workers.suspectedCount()))
+	ranked := workers.preferred(live.Rank(t.block(index), maxCandidates+workers.suspectedCount()))
 	if len(ranked) == 0 {
 		return nil, dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
 			"the cluster has no live worker: start one, or look at `forebay admin report`")
-	}
-
-	hot = min(hot, len(ranked))
-	if hot > 1 {
-		first := int(t.hotOffset % uint32(hot))
-		// Rotate the hot replicas to spread readers over them. Work on a copy, because the ranking
-		// is shared.
-		ranked = slices.Concat(ranked[first:hot], ranked[:first], ranked[hot:])
 	}
 	return ranked[:min(len(ranked), maxCandidates)], nil
 }

@@ -216,7 +216,7 @@ func (t *content) stripeWorkers(ctx context.Context, offset int64) []*Worker {
 
 	n := len(all)
 	if t.fileRef().Persisted {
-		n = min(n, max(int(t.status.ReplicationMin), int(t.status.HotReplicas), 1))
+		n = min(n, max(int(t.status.ReplicationMin), 1))
 	}
 
 	// Leave out workers that have failed recently, which are at the end.

@@ -38,6 +38,7 @@ type Config struct {
 	Masters             []string
 	Identity            dfs.Identity
 	Name                string
+	Machine, Zone       string
 	Timeout             time.Duration
 	KeepAlive           time.Duration
 	WorkerListAge       time.Duration
@@ -60,6 +61,8 @@ func (c *Config) setDefaults() {
 		c.Pin = new(rpc.ClusterPin)
 	}
 
+	machine, zone := c.Host.Locality()
+	c.Machine, c.Zone = cmp.Or(c.Machine, machine), cmp.Or(c.Zone, zone)
 	c.Name = cmp.Or(c.Name, "forebay-client")
 	setDefault(&c.Timeout, DefaultTimeout)
 	setDefault(&c.KeepAlive, DefaultKeepAlive)

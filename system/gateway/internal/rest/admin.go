@@ -239,8 +239,7 @@ func putPolicy(ctx context.Context, c auth.Caller, in *policyInput) (*body[[]adm
 		YoungerNs: age("youngerThan", b.YoungerThan),
 		UnreadNs:  age("unreadFor", b.UnreadFor), ReadNs: age("readWithin", b.ReadWithin), LargerBytes: b.LargerThan,
 		SmallerBytes: b.SmallerThan, Pin: b.Pin, Replicas: b.Replicas, Free: b.Free,
-		Persist: b.Persist, Expire: b.Expire,
-		HotReplicas: b.HotReplicas, HotReads: b.HotReads, MoveTo: b.MoveTo,
+		Persist: b.Persist, Expire: b.Expire, MoveTo: b.MoveTo,
 	}
 
 	if err := errors.Join(errs...); err != nil {

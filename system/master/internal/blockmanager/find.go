@@ -77,8 +77,7 @@ func (l *Lookup) satisfied() bool { return l.AnyHolder && len(l.Holders) == int(
 // candidates returns the workers to ask, possibly with duplicates.
 func (l *Lookup) candidates(ring *placement.Ring) (workers []*placement.Worker) {
 	all := ring.Workers()
-	ranks := max(l.Ranks, ring.Spread())
-	if len(all) <= max(placement.SmallCluster, int(l.Count)*ranks) {
+	if len(all) <= max(placement.SmallCluster, int(l.Count)*l.Ranks) {
 		for i := range all {
 			workers = append(workers, &all[i])
 		}
@@ -86,9 +85,9 @@ func (l *Lookup) candidates(ring *placement.Ring) (workers []*placement.Worker) 
 	}
 
 	// A write-through from Java or Python leaves all blocks on the worker of the first one.
-	workers = slices.Clone(ring.Rank(dfs.BlockID{File: l.File}, ranks))
+	workers = slices.Clone(ring.Rank(dfs.BlockID{File: l.File}, l.Ranks))
 	for index := max(l.First, 1); index < l.First+l.Count; index++ {
-		workers = append(workers, ring.Rank(dfs.BlockID{File: l.File, Index: index}, ranks)...)
+		workers = append(workers, ring.Rank(dfs.BlockID{File: l.File, Index: index}, l.Ranks)...)
 	}
 
 	// Decommissioning workers rank last, whatever they hold.

@@ -29,7 +29,9 @@ func (m *Manager) expectRoster() error {
 	roster, err := m.State.Roster()
 	for _, e := range roster {
 		if e.LostAt.IsZero() {
-			m.Workers.Expect(e.ID, e.Address, e.CapacityBytes)
+			m.Workers.Expect(&proto.PlacedWorker{
+				Id: string(e.ID), Address: e.Address, CapacityBytes: e.CapacityBytes, Machine: e.Machine, Zone: e.Zone,
+			})
 		}
 	}
 	return err
@@ -89,6 +91,7 @@ func (m *Manager) rosterUpdates(now time.Time) (updates []namespace.RosterEntry,
 	for _, w := range workers {
 		e := namespace.RosterEntry{
 			ID: dfs.WorkerID(w.Id), Address: w.Address, CapacityBytes: workerregistry.Capacity(w),
+			Machine: w.Machine, Zone: w.Zone,
 		}
 		switch old, known := listed[e.ID]; {
 		case live[e.ID] && old != e:

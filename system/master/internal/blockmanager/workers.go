@@ -18,17 +18,6 @@ func (m *Manager) CountInService(workers []dfs.WorkerID) (n int) {
 	return n
 }
 
-// InServiceWorkers returns the number of live, registered workers that are not being
-// decommissioned.
-func (m *Manager) InServiceWorkers() (n int) {
-	for _, w := range m.Workers.List() {
-		if w.Live && w.Registered && !w.Decommissioning {
-			n++
-		}
-	}
-	return n
-}
-
 // SetDecommissioning replaces the registry's list of decommissioning workers.
 func (m *Manager) SetDecommissioning(all []*proto.DecommissioningWorker) {
 	var ids []dfs.WorkerID

@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -9,7 +10,8 @@ import (
 )
 
 // metaWorker, followed by a worker's ID, is the key of a RosterEntry in TableMeta. The value is
-// LostAt in Unix seconds or 0, followed by the capacity and the address.
+// LostAt in Unix seconds or 0, followed by the capacity, and by the address, machine and zone,
+// which are separated by NUL bytes.
 const metaWorker = "worker/"
 
 // RosterEntry records that a worker belongs to the cluster, so that a new leader keeps it in the
@@ -19,13 +21,16 @@ type RosterEntry struct {
 	Address       string    // in an update, an empty address removes the entry
 	LostAt        time.Time // zero while the worker is live
 	CapacityBytes int64
+	Machine, Zone string
 }
 
 // Roster returns the applied entries, ordered by ID.
 func (m *StateMachine) Roster() (all []RosterEntry, err error) {
 	err = m.View(func(r inodestore.Reader) error {
 		return r.Records(inodestore.TableMeta, []byte(metaWorker), nil, func(key, value []byte) bool {
-			e := RosterEntry{ID: dfs.WorkerID(key[len(metaWorker):]), Address: string(value[min(16, len(value)):])}
+			address, locality, _ := strings.Cut(string(value[min(16, len(value)):]), "\x00")
+			e := RosterEntry{ID: dfs.WorkerID(key[len(metaWorker):]), Address: address}
+			e.Machine, e.Zone, _ = strings.Cut(locality, "\x00")
 			e.CapacityBytes = int64(keyID(value[min(8, len(value)):]))
 			if seconds := keyID(value); seconds != 0 {
 				e.LostAt = time.Unix(int64(seconds), 0)
@@ -46,7 +51,7 @@ func (e *Evaluator) UpdateRoster(ctx context.Context, updates []RosterEntry) err
 				t.deleteRecord(inodestore.TableMeta, key)
 			} else {
 				value := append(idKey(uint64(max(u.LostAt.Unix(), 0))), idKey(uint64(u.CapacityBytes))...)
-				t.putRecord(inodestore.TableMeta, key, append(value, u.Address...))
+				t.putRecord(inodestore.TableMeta, key, append(value, u.Address+"\x00"+u.Machine+"\x00"+u.Zone...))
 			}
 		}
 		return nil

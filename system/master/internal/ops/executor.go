@@ -43,7 +43,6 @@ import (
 	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/master/internal/replication"
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/overload"
@@ -63,7 +62,6 @@ type Config struct {
 	Blocks    *blockmanager.Manager
 	Sessions  *sessions.Tracker
 	Coherence *coherence.Service
-	HotFiles  *replication.HotFiles
 	Accesses  *accesstime.Recorder
 	Secrets   *security.Sealer
 	Commits   *commit.Committer

@@ -16,7 +16,6 @@ import (
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/leadership/leadershiptest"
 	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/master/internal/replication"
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/master/internal/workerregistry"
@@ -42,7 +41,6 @@ func withFixture(t *testing.T, body func(*fixture)) {
 			blockmanager.Config{Map: blockmap.New(), Workers: workerregistry.New(time.Minute)})
 		cfg.Stores = understore.New(e, understore.NewHandles(e.Host, open), cfg.Blocks.FreeFile)
 		cfg.Coherence, _ = coherence.New(e, leases, cfg.Sessions, cfg.Stores.Syncer)
-		cfg.HotFiles = replication.NewHotFiles(e, cfg.Blocks, nil, leases)
 		f := &fixture{Executor: New(e, cfg), req: e.SystemRequest()}
 		f.req.Session = leadershiptest.OpenSession(t, e)
 		mount := &proto.MountUfs{Path: "/m", Uri: "mem://a", SyncInterval: -1}

@@ -96,7 +96,6 @@ func (b *batch) addLocations() {
 }
 
 func (loc *locator) add(l *blockmanager.Lookup, finish func()) {
-	l.Ranks = max(l.Ranks, int(loc.HotFiles.Replicas(l.File.Inode)))
 	loc.lookups = append(loc.lookups, l)
 	loc.finish = append(loc.finish, finish)
 }
@@ -157,8 +156,7 @@ func (loc *locator) addRoute(res *proto.Result, requested bool) {
 
 	l := &blockmanager.Lookup{
 		File: versionOf(f), First: blocks[0].Index, Count: uint32(len(blocks)), Ranks: blockmanager.ReaderRanks,
-		// Readers of a hot file are spread over its replicas, and schedulers want to know them all.
-		AnyHolder: !requested && x.HotFiles.Replicas(dfs.InodeID(f.Inode)) <= 1,
+		AnyHolder: !requested, // Schedulers want to know all replicas.
 	}
 
 	loc.add(l, func() {
@@ -166,7 +164,6 @@ func (loc *locator) addRoute(res *proto.Result, requested bool) {
 		for i := 0; err == nil && i < len(blocks); i++ {
 			b := blocks[i]
 			putHoldersFirst(b, ring.RankOnly(dfs.BlockID{File: l.File, Index: b.Index}, l.Holders[b.Index]))
-			x.spreadReaders(b, x.HotFiles.Replicas(l.File.Inode))
 		}
 
 		if len(blocks[0].Workers) > 0 {

@@ -123,12 +123,6 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 		return nil, err
 	}
 
-	if v.leader != nil {
-		// Read the replica count after granting the lease, so that any later change to it
-		// invalidates the lease.
-		s.HotReplicas = v.leader.HotFiles.Replicas(n.ID)
-	}
-
 	if op.Access {
 		err = v.addAccessTime(n, s)
 	}

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -52,29 +51,17 @@ func (v *view) routeBlocks(f *proto.FileRef, first, count uint32) (*proto.Route,
 	}
 
 	route, blocks := &proto.Route{File: f}, blocksOf(f)
-	hot := v.leader.HotFiles.Replicas(dfs.InodeID(f.Inode))
 	for i := int64(first); i < min(blocks, int64(first)+int64(min(count, blockmanager.MaxLocateBlocks))); i++ {
 		block, one := dfs.BlockID{File: versionOf(f), Index: uint32(i)}, &proto.BlockRoute{Index: uint32(i)}
 		appendWorkers(one, ring.RankOnly(block, v.leader.Blocks.Map.Locate(block)))
 		one.Holders = int32(len(one.Workers))
 
 		if f.Persisted {
-			appendWorkers(one, ring.Rank(block, max(readCandidates, int(hot))))
+			appendWorkers(one, ring.Rank(block, readCandidates))
 		}
-		v.leader.spreadReaders(one, hot)
 		route.Blocks = append(route.Blocks, one)
 	}
 	return route, nil
-}
-
-// spreadReaders shuffles the first workers of a route, if its file has several hot replicas.
-func (x *Executor) spreadReaders(route *proto.BlockRoute, hotReplicas int32) {
-	if hotReplicas <= 1 {
-		return
-	}
-	x.Host.Rand().Shuffle(min(int(cmp.Or(route.Holders, hotReplicas)), len(route.Workers)), func(i, j int) {
-		route.Workers[i], route.Workers[j] = route.Workers[j], route.Workers[i]
-	})
 }
 
 // routeRead implements proto.RouteRead.

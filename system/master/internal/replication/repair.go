@@ -4,7 +4,6 @@
 //     this package drops one, and Decommissioner moves them off workers that are being retired.
 //   - ReplicationMin and ReplicationMax bound the replicas of a persisted file. Repairer enforces
 //     them.
-//   - HotFiles adds replicas while a file is read often, if a policy allows it.
 //   - A balance job copies blocks to their preferred workers, and DropMisplaced removes the old
 //     ones.
 //

@@ -35,12 +35,13 @@ func (r *Registry) SetPolicy(name string) {
 
 // Expect adds a worker of the previous leader to the placement, until a worker with its ID or
 // address registers, or until StopExpecting. It must be called before the first Begin.
-func (r *Registry) Expect(id dfs.WorkerID, address string, capacityBytes int64) {
+func (r *Registry) Expect(p *proto.PlacedWorker) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	w := &worker{live: true, info: &proto.WorkerInfo{
-		Id: string(id), Address: address, Tiers: []*proto.TierInfo{{CapacityBytes: capacityBytes}},
+		Id: p.Id, Address: p.Address, Machine: p.Machine, Zone: p.Zone,
+		Tiers: []*proto.TierInfo{{CapacityBytes: p.CapacityBytes}},
 	}}
 	r.expected = append(r.expected, w)
 	r.updatePlacement(w)
@@ -87,7 +88,8 @@ func (r *Registry) removeFromPlacement(w *worker) {
 // entryHash returns the hash of a worker's placement entry.
 func entryHash(info *proto.WorkerInfo) uint64 {
 	h := fnv.New64a()
-	for _, part := range []string{info.Id, info.Address} { // Length prefixes make the encoding unambiguous.
+	for _, part := range []string{info.Id, info.Address, info.Machine, info.Zone} {
+		// Length prefixes make the encoding unambiguous.
 		_, _ = h.Write(binary.BigEndian.AppendUint32(nil, uint32(len(part))))
 		_, _ = h.Write([]byte(part)) // Writing to a hash never fails.
 	}
@@ -142,7 +144,10 @@ func (r *Registry) encode() []byte {
 	m := &proto.Placement{Policy: r.policy}
 	for _, w := range slices.AppendSeq(slices.Clone(r.expected), maps.Values(r.workers)) {
 		if w.live {
-			one := &proto.PlacedWorker{Id: w.info.Id, Address: w.info.Address, CapacityBytes: Capacity(w.info)}
+			one := &proto.PlacedWorker{
+				Id: w.info.Id, Address: w.info.Address, CapacityBytes: Capacity(w.info),
+				Machine: w.info.Machine, Zone: w.info.Zone,
+			}
 			if r.decommissioning[dfs.WorkerID(w.info.Id)] {
 				one.Decommissioning, one.CapacityBytes = true, 0
 			}

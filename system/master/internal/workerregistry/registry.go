@@ -281,6 +281,7 @@ func (r *Registry) List() []*proto.WorkerInfo {
 			Id: w.info.Id, Address: w.info.Address, Tiers: w.info.Tiers, Live: w.live, Registered: w.complete,
 			LastHeartbeat: w.lastSeen.UnixNano(), Started: w.info.Started, Version: w.info.Version,
 			Decommissioning: r.decommissioning[dfs.WorkerID(w.info.Id)], Blocks: w.info.Blocks,
+			Machine: w.info.Machine, Zone: w.info.Zone,
 		})
 	}
 

@@ -20,7 +20,6 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/plan"
-	"github.com/forebay/forebay/system/worker/internal/hotness"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
 	"github.com/forebay/forebay/system/worker/prepared"
 )
@@ -55,7 +54,6 @@ type Server struct {
 	c        Config
 	reads    *overload.NestedBulkhead[dfs.MountID]
 	writes   *overload.NestedBulkhead[dfs.MountID]
-	hotFiles hotness.Sketch
 	accesses access.Tracker
 	planner  *plan.Planner
 	traces   traces
@@ -72,10 +70,6 @@ type Server struct {
 	draining        atomic.Bool
 	stuckWrites     atomic.Int64 // writes that have failed, but still wait for a stalled tier
 }
-
-// TakeHotFiles returns the files read most often since the last call and resets the counts. Only
-// the heartbeat loop should call it.
-func (s *Server) TakeHotFiles() []*proto.FileReads { return s.hotFiles.Take() }
 
 // Accesses returns the queue of file accesses, including short-circuit reads. Only the heartbeat
 // loop should consume it.
@@ -113,12 +107,6 @@ func (s *Server) Close() {
 func (s *Server) noteRead(file *proto.FileRef, offset int64) {
 	s.accesses.Add(s.h.Now(), file)
 	s.planner.Read(file, offset)
-	if file.Persisted && file.Snapshot == nil {
-		// Read counts are used to add replicas of hot files. Only a persisted file can be fetched
-		// by other workers, so unpersisted files are not counted. The readers of a dataset snapshot
-		// would not learn of the replicas.
-		s.hotFiles.Add(file)
-	}
 }
 
 // maxRanges limits the ranges in one Read request, so that one request cannot count against

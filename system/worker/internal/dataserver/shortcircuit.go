@@ -122,7 +122,7 @@ func (s *Server) ReportLocalReads(
 			continue
 		}
 
-		s.traffic.files.AddN(f.File, f.Bytes)
+		s.traffic.files.Add(f.File, f.Bytes)
 		s.c.Store.CountRead(ref, f.Bytes, 0)
 		if ref.Length < dfs.PageSizeBytes && !s.c.Store.Has(ref, 0) {
 			response.Evicted = append(response.Evicted, uint32(i))

@@ -19,12 +19,9 @@ type Counters struct {
 	WriteBytes       atomic.Int64
 }
 
-// maxBusyFiles limits the files in one proto.Traffic.
-const maxBusyFiles = 8
-
 // traffic holds what TakeTraffic needs besides the Counters.
 type traffic struct {
-	files hotness.Sketch // weighted by bytes
+	files hotness.Sketch
 
 	// The time and the totals of the last call.
 	taken               time.Time
@@ -35,7 +32,7 @@ type traffic struct {
 func (s *Server) countRead(counter *atomic.Int64, file *proto.FileRef, bytes int64) {
 	if bytes > 0 {
 		counter.Add(bytes)
-		s.traffic.files.AddN(file, bytes)
+		s.traffic.files.Add(file, bytes)
 	}
 }
 
@@ -53,14 +50,9 @@ func (s *Server) TakeTraffic() *proto.Traffic {
 	last.cache = cache
 	last.store = store
 	last.write = write
-	files := last.files.Take()
+	t.Files = last.files.Take()
 	if t.CacheBytes+t.StoreBytes+t.WriteBytes == 0 {
 		return nil
-	}
-
-	for _, f := range files[:min(len(files), maxBusyFiles)] {
-		t.Files = append(t.Files,
-			&proto.Traffic_File{Inode: f.Inode, MountId: f.MountId, UfsPath: f.UfsPath, Bytes: f.Reads})
 	}
 	return t
 }

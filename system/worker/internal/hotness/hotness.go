@@ -1,9 +1,9 @@
-// Package hotness finds the files that a worker serves most often, in constant memory. The master
-// adds up the counts of all workers and decides on replication.
+// Package hotness finds the files from which a worker serves the most bytes, in constant memory.
+// The master adds up the counts of all workers for `forebay top` and the console.
 //
 // It implements Space-Saving (Metwally, Agrawal and El Abbadi, ICDT 2005): a file without a counter
 // replaces the file with the lowest count and inherits that count. Every file that receives more
-// than 1/Counters of the reads has a counter, and a count minus its inherited part never exceeds
+// than 1/Counters of the bytes has a counter, and a count minus its inherited part never exceeds
 // the file's true count.
 package hotness
 
@@ -18,11 +18,11 @@ import (
 // Limits of a Sketch.
 const (
 	Counters    = 64
-	MaxReported = 16 // maximum number of files returned by Take
-	MinReads    = 5  // minimum reads of a file returned by Take
+	MaxReported = 8 // maximum number of files returned by Take
+	MinBytes    = 5 // minimum bytes of a file returned by Take
 )
 
-// Sketch counts reads since the last call of Take. The zero value is ready to use. It is safe for
+// Sketch counts bytes since the last call of Take. The zero value is ready to use. It is safe for
 // concurrent use.
 type Sketch struct {
 	mu     sync.Mutex
@@ -35,11 +35,8 @@ type counter struct {
 	inherited int64 // part of count inherited from replaced files
 }
 
-// Add counts one read. The caller must not modify file afterwards.
-func (s *Sketch) Add(file *proto.FileRef) { s.AddN(file, 1) }
-
-// AddN is like Add for n reads.
-func (s *Sketch) AddN(file *proto.FileRef, n int64) {
+// Add counts n bytes. The caller must not modify file afterwards.
+func (s *Sketch) Add(file *proto.FileRef, n int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -64,24 +61,24 @@ func (s *Sketch) AddN(file *proto.FileRef, n int64) {
 	*c = counter{file: file, count: c.count + n, inherited: c.count}
 }
 
-// Take returns the most frequently read files in descending order, and resets the sketch. The count
-// for each file is a lower bound on its number of reads.
-func (s *Sketch) Take() []*proto.FileReads {
+// Take returns the busiest files in descending order, and resets the sketch. The count
+// for each file is a lower bound on its number of bytes.
+func (s *Sketch) Take() []*proto.Traffic_File {
 	s.mu.Lock()
 	counts := s.counts
 	s.counts = nil
 	s.mu.Unlock()
 
-	var out []*proto.FileReads
+	var out []*proto.Traffic_File
 	for _, c := range counts {
-		if n := c.count - c.inherited; n >= MinReads {
+		if n := c.count - c.inherited; n >= MinBytes {
 			out = append(out,
-				&proto.FileReads{Inode: c.file.Inode, MountId: c.file.MountId, UfsPath: c.file.UfsPath, Reads: n})
+				&proto.Traffic_File{Inode: c.file.Inode, MountId: c.file.MountId, UfsPath: c.file.UfsPath, Bytes: n})
 		}
 	}
 
-	slices.SortFunc(out, func(a, b *proto.FileReads) int {
-		return cmp.Or(cmp.Compare(b.Reads, a.Reads), cmp.Compare(a.Inode, b.Inode))
+	slices.SortFunc(out, func(a, b *proto.Traffic_File) int {
+		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Inode, b.Inode))
 	})
 	return out[:min(len(out), MaxReported)]
 }

@@ -19,7 +19,7 @@ func TestSketch(t *testing.T) {
 		"only cold":      {cold: 10_000},
 		"one":            {hot: map[uint64]int{1: 1000}, cold: 20_000, want: []uint64{1}},
 		"in order":       {hot: map[uint64]int{1: 1000, 2: 3000, 3: 2000}, cold: 20_000, want: []uint64{2, 3, 1}},
-		"without others": {hot: map[uint64]int{1: MinReads - 1, 2: MinReads}, want: []uint64{2}},
+		"without others": {hot: map[uint64]int{1: MinBytes - 1, 2: MinBytes}, want: []uint64{2}},
 	} {
 		var reads []uint64
 		for id, n := range tt.hot {
@@ -35,7 +35,7 @@ func TestSketch(t *testing.T) {
 		rand.New(rand.NewPCG(1, 2)).Shuffle(len(reads), func(i, j int) { reads[i], reads[j] = reads[j], reads[i] })
 		var s Sketch
 		for _, id := range reads {
-			s.Add(&proto.FileRef{Inode: id, MountId: 7, UfsPath: "f"})
+			s.Add(&proto.FileRef{Inode: id, MountId: 7, UfsPath: "f"}, 1)
 		}
 
 		got := s.Take()
@@ -45,7 +45,7 @@ func TestSketch(t *testing.T) {
 		}
 
 		for i, h := range got {
-			if h.Inode != tt.want[i] || h.Reads > int64(tt.hot[h.Inode]) || h.Reads < int64(tt.hot[h.Inode])/3 ||
+			if h.Inode != tt.want[i] || h.Bytes > int64(tt.hot[h.Inode]) || h.Bytes < int64(tt.hot[h.Inode])/3 ||
 				h.MountId != 7 || h.UfsPath != "f" {
 				t.Errorf("%s: entry %d is %v, but the file had %d reads", name, i, h, tt.hot[h.Inode])
 			}
@@ -61,7 +61,7 @@ func TestSketch(t *testing.T) {
 func TestSketchIsBounded(t *testing.T) {
 	var s Sketch
 	for i := range 100_000 {
-		s.Add(&proto.FileRef{Inode: uint64(i % Counters)})
+		s.Add(&proto.FileRef{Inode: uint64(i % Counters)}, 1)
 	}
 	if len(s.counts) != Counters {
 		t.Errorf("%d counters", len(s.counts))

@@ -110,9 +110,11 @@ func (d *Dialer) Connect() (*client.Client, error) {
 		what, linger = "mount", rpc.DefaultLinger
 	}
 
+	locality := d.conf.Loaded.Config.Locality
 	cfg := wiring.ConfigureClient(&c, client.Config{
 		Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
 		MetadataCache: d.servesFUSE && !relaxed, TrustListings: d.servesFUSE,
+		Machine: locality.Machine, Zone: locality.Zone,
 	})
 	d.client, err = hostclient.New(hostclient.Config{
 		Config: cfg, Host: h, Coalescer: rpc.CoalescerConfig{Linger: linger},

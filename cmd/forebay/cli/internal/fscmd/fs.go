@@ -215,7 +215,7 @@ func StatRows(i admin.FileInfo, row func(...any)) {
 		{"completed", i.Completed}, {"blockSize", i.BlockSize}, {"mode", i.Mode}, {"owner", i.Owner},
 		{"group", i.Group},
 		{"modTime", i.ModTime.Local().Format(time.RFC3339Nano)}, {"persist", i.Persist},
-		{"cachedBytes", i.CachedBytes}, {"hotReplicas", i.HotReplicas},
+		{"cachedBytes", i.CachedBytes},
 		{"pinned", i.Pinned}, {"replicationMin", i.ReplicationMin}, {"replicationMax", i.ReplicationMax},
 		{"replicationDurable", i.ReplicationDurable}, {"ttl", i.TTL}, {"ttlAction", i.TTLAction},
 		{"links", i.Links}, {"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath},

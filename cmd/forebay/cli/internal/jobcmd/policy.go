@@ -63,7 +63,7 @@ func AgeFlag(name, text string) (int64, error) {
 func policyAddCommand(dialer *connection.Dialer) *cobra.Command {
 	var older, younger, unread, read, larger, smaller, before, moveTo string
 	var pin, free, persist, expire bool
-	var replicas, hotReplicas, hotReads int32
+	var replicas int32
 	cmd := &cobra.Command{
 		Use: "add NAME PATTERN", Short: "Add a policy, or replace the policy with that name", Args: cobra.ExactArgs(2),
 		Long: `Add a policy: a standing rule that the cluster applies to matching files, now and in the future.
@@ -81,8 +81,7 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 			"--larger-than 1GiB --older-than 7d --free\n" +
 			"  forebay policy add scratch /tmp --older-than 48h --expire\n  forebay policy add safe /results " +
 			"--persist --before scratch\n" +
-			"  forebay policy add shared /models --hot-replicas 3\n  forebay policy add archive /results " +
-			"--unread-for 90d --move-to /cold",
+			"  forebay policy add archive /results --unread-for 90d --move-to /cold",
 	}
 
 	f := cmd.Flags()
@@ -94,10 +93,6 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 	f.StringVar(&smaller, "smaller-than", "", "match files smaller than this `size`")
 	f.BoolVar(&pin, "pin", false, "protect the cached data of matching files from eviction")
 	f.Int32Var(&replicas, "replicas", 0, "keep at least this `number` of cached replicas of each matching file")
-	f.Int32Var(&hotReplicas, "hot-replicas", 0,
-		"allow up to this `number` of replicas while a matching file is read frequently")
-	f.Int32Var(&hotReads, "hot-reads", 0,
-		"with --hot-replicas, the `reads` per second that one replica should serve (default 100)")
 	f.BoolVar(&free, "free", false, "drop the cached copies of matching files that are in the under store")
 	f.BoolVar(&persist, "persist", false, "write matching files to the under store if they exist only in the cache")
 	f.StringVar(&moveTo, "move-to", "",
@@ -139,12 +134,9 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 		if f.Changed("replicas") {
 			p.Replicas = &replicas
 		}
-		if f.Changed("hot-replicas") {
-			p.HotReplicas = &hotReplicas
-		}
 
-		// HotReads and MoveTo need no such check, because their zero values mean unset.
-		p.HotReads, p.MoveTo = hotReads, moveTo
+		// MoveTo needs no such check, because its zero value means unset.
+		p.MoveTo = moveTo
 		_, err = admin.For(c).PutPolicy(ctx, p, before)
 		return err
 	})
@@ -305,10 +297,6 @@ func policyRunCommand(con *console.Console, dialer *connection.Dialer, h host.Ho
 			}
 			if len(set.Policies) == 0 {
 				return dfs.Errorf(dfs.NotFound, "run policies", "", "there are none: see `forebay policy add --help`")
-			}
-			if set.Job == 0 {
-				con.Printf("nothing to run: hot replication is applied continuously\n")
-				return nil
 			}
 			return Watch(ctx, con, h, c, set.Job)
 		}),

@@ -43,7 +43,6 @@ function actions(p) {
   return [
     flag(p.pin, "Pin"),
     p.replicas !== undefined && badge(`Keep ${plural(p.replicas, "replica")}`, "info"),
-    p.hotReplicas !== undefined && badge(`Up to ${plural(p.hotReplicas, "replica")} while hot`, "info"),
     flag(p.persist, "Persist"),
     flag(p.free, "Free"),
     p.moveTo && badge(["Move to ", name(p.moveTo)], "warn"),

@@ -1,4 +1,4 @@
-description: One small file becomes hot for a while. A policy replicates it to up to three workers and drops the replicas afterwards. Another policy archives old, unread tables.
+description: One small file becomes hot for a while, and further workers keep extra copies of it. A policy archives old, unread tables.
 workers: 3000
 clients: 3000
 racks: 30
@@ -8,7 +8,6 @@ fileSize: 16KiB
 tables: {count: 2000, size: 64KiB}
 store: {model: object}
 policies:
-  - {pattern: /shared, hotReplicas: 3, hotReads: 100}
   - {pattern: /tables, olderThan: 1h, moveTo: /archive}
 groups:
   - {name: background, weight: 9, rate: 0.2, mix: {read: 1}}
