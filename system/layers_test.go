@@ -43,6 +43,7 @@ var layers = [][]string{
 	{"system/master/internal/replication"},
 	{"system/master/internal/ops"},
 	{"system/master/internal/restore"},
+	{"system/worker/internal/peers", "system/worker/internal/broadcast"},
 	{"system/client", "system/worker/internal/dataserver"},
 	{"system/client/admin", "system/client/filelock", "system/client/fuseclient", "system/client/jobclient",
 		"system/client/hostclient"},

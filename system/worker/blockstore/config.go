@@ -98,6 +98,12 @@ func (r *Ref) Check(op string) error {
 	return nil
 }
 
+// BlockAt returns the block that contains offset.
+func (r *Ref) BlockAt(offset int64) dfs.BlockID {
+	index, _ := r.geometry().locate(offset)
+	return dfs.BlockID{File: r.File, Index: index}
+}
+
 // describe returns the file's path, or its ID if the path is unknown.
 func (r *Ref) describe() string {
 	if r.Name != "" {

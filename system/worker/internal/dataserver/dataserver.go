@@ -14,10 +14,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/overload"
+	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/broadcast"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/plan"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
@@ -34,6 +36,8 @@ type Config struct {
 	Store   *blockstore.Store
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
+	// Root finds the hot blocks. By default, the server knows no relays for them.
+	Root *broadcast.Root
 	// FDServer passes file descriptors to local clients that lack permission to open the store's
 	// files. If it is nil, those clients use Read.
 	FDServer host.FDServer
@@ -82,6 +86,9 @@ func New(h host.Host, c Config) *Server {
 	}
 	if c.MaxWrites == 0 {
 		c.MaxWrites = 512
+	}
+	if c.Root == nil {
+		c.Root = broadcast.New(h, broadcast.Config{Ring: func(context.Context) *placement.Ring { return nil }})
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -139,22 +146,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	defer turn.release()
 
 	s.noteRead(q.File, q.Offset)
-	response := &proto.ReadResponse{}
-	page := &rpc.ReadPage{ReadResponse: response}
-
-	// The response can be reused, because SendMsg does not retain it.
-	send := func(p fetch.Piece) error {
-		if buggifyReadFails.Taken(s.h) {
-			return dfs.Errorf(dfs.Unavailable, "read", q.File.UfsPath, "injected fault: the worker aborted the read")
-		}
-		response.Reset()
-		response.Offset = p.Offset
-		response.Cached = p.Cached
-		response.Crc32C = p.CRC32C
-		response.Data = p.Data
-		page.Buffer = p.Buffer
-		return stream.SendMsg(page)
-	}
+	sender := s.newSender(stream)
 
 	// Index -1 is the request's first range, which precedes ExtraRanges.
 	for i := -1; i < len(q.ExtraRanges); i++ {
@@ -165,11 +157,52 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
 		}
-		if err := s.serve(ctx, r, send); err != nil {
+		if q.Relayed {
+			r.Role = fetch.AsRelay
+		}
+
+		if err := s.serveOrRefer(ctx, r, q.Reader, sender); err == errReferred {
+			return nil
+		} else if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// sender sends the responses of one read.
+type sender struct {
+	h      host.Host
+	stream grpc.ServerStream
+	page   *rpc.ReadPage // can be reused, because SendMsg does not retain it
+}
+
+func (s *Server) newSender(stream grpc.ServerStream) *sender {
+	return &sender{h: s.h, stream: stream, page: rpc.NewReadPage()}
+}
+
+// send sends a piece. relay may be nil.
+func (s *sender) send(p fetch.Piece, relay *proto.Relay) error {
+	if buggifyReadFails.Taken(s.h) {
+		return dfs.Errorf(dfs.Unavailable, "read", "", "injected fault: the worker aborted the read")
+	}
+
+	s.page.Reset()
+	s.page.Offset = p.Offset
+	s.page.Cached = p.Cached || p.CachedByPeer
+	s.page.Crc32C = p.CRC32C
+	s.page.Relay = relay
+	s.page.Data = p.Data
+	s.page.Buffer = p.Buffer
+	return s.stream.SendMsg(s.page)
+}
+
+// refer tells the client to read from offset on at a relay, and returns errReferred.
+func (s *sender) refer(offset int64, relay *proto.Relay) error {
+	if err := s.send(fetch.Piece{Offset: offset}, relay); err != nil {
+		return err
+	}
+	return errReferred
 }
 
 // Check implements proto.DataServer. It does not count against Config.MaxReads.

@@ -86,6 +86,14 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 	// Each goroutine returns when ctx is canceled.
 	_ = readers.Wait(context.WithoutCancel(ctx))
 	_ = misses.Wait(context.WithoutCancel(ctx))
+
+	for i, file := range q.Files {
+		if results[i].Error == nil && q.Reader != nil {
+			ref, _ := fetch.Ref(file) // It was checked above.
+			r := fetch.Request{Length: file.Length, ReadType: dfs.ReadType(q.ReadType)}
+			results[i].Relay = s.refer(ctx, &r, ref, q.Reader, 0)
+		}
+	}
 	return &proto.ReadFilesResponse{Files: results}, nil
 }
 
@@ -101,7 +109,8 @@ func (s *Server) readFile(ctx context.Context, r fetch.Request) *proto.FileData 
 		if p.Offset > 0 {
 			result.Crc32C = crc32.Update(crc32.Checksum(result.Data, castagnoli), castagnoli, p.Data)
 		}
-		result.Data, result.Cached = append(result.Data, p.Data...), result.Cached && p.Cached
+		result.Data = append(result.Data, p.Data...)
+		result.Cached = result.Cached && (p.Cached || p.CachedByPeer)
 		return nil
 	})
 	if err != nil {

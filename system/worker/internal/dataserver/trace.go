@@ -43,12 +43,19 @@ func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.
 
 	var length, cached int64
 	err = s.c.Fetcher.Read(ctx, r, func(p fetch.Piece) error {
+		err := consume(p)
+		if err == errReferred {
+			return err
+		}
+
 		length += int64(len(p.Data))
-		if p.Cached {
+		if p.Cached || p.CachedByPeer {
 			cached += int64(len(p.Data))
+		}
+		if p.Cached { // A fetch adds the volume of its own readers.
 			s.c.Store.AddReadVolume(ref, p.Offset, int64(len(p.Data)))
 		}
-		return consume(p)
+		return err
 	})
 	if err == nil || !r.CachedOnly { // The caller repeats a failed CachedOnly read.
 		r.Length = length

@@ -17,6 +17,7 @@ type Counters struct {
 	// knows how much of them was read.
 	PassthroughBytes atomic.Int64
 	WriteBytes       atomic.Int64
+	PeerBytes        atomic.Int64 // sent to other workers
 }
 
 // traffic holds what TakeTraffic needs besides the Counters.

@@ -1,6 +1,7 @@
 // Package fetch implements a worker's read-through cache. It serves reads from the block store, and
-// on a miss fetches the pages from the under store and caches them. Concurrent readers of a page
-// share one fetch. Eviction is the job of package blockstore, and RPCs that of package dataserver.
+// on a miss fetches the pages from other workers or the under store, and caches them. Concurrent
+// readers of a page share one fetch. Eviction is the job of package blockstore, and RPCs that of
+// packages dataserver and peers.
 //
 // A miss fetches a run of contiguous missing pages with one ranged read. Clients implement
 // readahead with Prefetch. A sparse read fetches only its own bytes, which stay in memory as
@@ -8,7 +9,10 @@
 //
 // # Invariants
 //
-//   - A page has at most one fetch in flight, and none is started for a cached page.
+//   - A page has at most one fetch in flight, and none is started for a cached page. The exception
+//     is a fetch with more ancestors than a peer's request allows, which another one supersedes.
+//   - A peer's request never waits for memory or slots that a fetch from a peer holds, so workers
+//     cannot deadlock each other.
 //   - Every read from the under store is checked against the reference's fingerprint, so data of
 //     another version is never returned.
 //   - The limits apply to each under store, so that one that hangs does not stop the others. All
@@ -34,6 +38,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
 // Config configures a Fetcher. Zero fields take their defaults.
@@ -48,8 +53,13 @@ type Config struct {
 	// StallTimeout is how long a reader's client may block before the reader's buffers can be
 	// reclaimed. The default is 5 s.
 	StallTimeout time.Duration
-	Admission    admission.Policy
-	Logger       *slog.Logger
+	// Peers reads from other workers. Holders, PrefetchFrom and broadcasts need it.
+	Peers *peers.Client
+	// Holders, if not nil, returns the addresses of the workers that may have a block cached. They
+	// are tried in order before the under store.
+	Holders   func(context.Context, dfs.BlockID) []string
+	Admission admission.Policy
+	Logger    *slog.Logger
 }
 
 // Counters holds a fetcher's statistics.
@@ -72,6 +82,7 @@ type Fetcher struct {
 	cancel     context.CancelFunc
 	group      *host.Group
 	fetchSlots *overload.Bulkhead[dfs.MountID] // limits ranged reads
+	peerSlots  *overload.Bulkhead[dfs.MountID] // limits fetches from peers
 	// prefetchSlots limits Prefetch calls to three quarters of MaxFetches, leaving the rest for
 	// readers.
 	prefetchSlots  *overload.Bulkhead[dfs.MountID]
@@ -112,6 +123,7 @@ func New(h host.Host, c Config) *Fetcher {
 	f := &Fetcher{
 		h: h, c: c, group: host.NewGroup(h, 0),
 		fetchSlots:     overload.NewBulkhead[dfs.MountID](h, int64(c.MaxFetches)),
+		peerSlots:      overload.NewBulkhead[dfs.MountID](h, maxPeerFetches),
 		prefetchSlots:  overload.NewBulkhead[dfs.MountID](h, int64(max(c.MaxFetches*3/4, 1))),
 		memory:         overload.NewBulkhead[dfs.MountID](h, c.MaxBytes),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
@@ -158,7 +170,19 @@ type Piece struct {
 	Buffer *rpc.PageBuffer // backs Data; freed by the fetcher when the consumer returns
 	CRC32C uint32
 	Cached bool
+	// CachedByPeer is set for a miss that another worker's cache has served.
+	CachedByPeer bool
 }
+
+// Role is the capacity in which a worker serves a read.
+type Role int
+
+// The roles.
+const (
+	AsRoot  Role = iota // for a client that has chosen this worker by the block's ranking
+	AsRelay             // for a client that the block's root has sent here
+	ForPeer             // for another worker
+)
 
 // Request describes one read.
 type Request struct {
@@ -167,6 +191,8 @@ type Request struct {
 	ReadType       dfs.ReadType
 	CachedOnly     bool
 	Sparse         bool // see proto.ReadRequest
+	Role           Role
+	Ancestors      []string // with ForPeer; see proto.ReadForPeerRequest
 }
 
 // Read passes the bytes of a range to consume, in order and in pieces of at most one page. A range
@@ -193,6 +219,7 @@ func (f *Fetcher) Read(ctx context.Context, q Request, consume func(Piece) error
 
 	end := q.Offset + min(q.Length, ref.Length-q.Offset) // cannot overflow
 	r := &reader{f: f, ctx: ctx, q: &q, ref: ref, next: q.Offset, end: end, consume: consume}
+	r.setAncestors(q.Ancestors)
 	defer r.close()
 	return r.run()
 }

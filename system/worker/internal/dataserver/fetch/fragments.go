@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/tracing"
+	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
 // The block store caches whole pages, but a page is far more than a random read needs: a column of
@@ -263,9 +264,24 @@ func (r *reader) fragmentsPayOff(p *sparsePage, g *fragment, fileBytes int64) bo
 		fileBytes < r.ref.Length/maxFileShare
 }
 
-// fetchRun reads a run of fragments from the under store, and caches the pages that they complete.
+// fetchRun reads a run of fragments from the block's holders or the under store.
 func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 	f := r.f
+	t := &peers.Transfer{File: r.q.File, Ref: r.ref, Next: run[0].start, End: run[len(run)-1].end}
+	t.Deliver = func(buffer *rpc.PageBuffer, _ bool) error {
+		defer buffer.Free()
+		r.landFragment(ctx, run[0], slices.Clone(buffer.Bytes()))
+		run = run[1:]
+		return nil
+	}
+	if err := f.readFromHolders(ctx, t); err != nil {
+		r.failFragments(run, err)
+		return
+	}
+	if len(run) == 0 {
+		return
+	}
+
 	if err := f.fetchSlots.Acquire(f.ctx, r.ref.Mount, 1); err != nil {
 		r.failFragments(run, err)
 		return
@@ -289,15 +305,20 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 			return
 		}
 		f.Counters.BytesFetched.Add(int64(len(data)))
-		sum := crc32.Checksum(data, castagnoli)
-
-		f.mu.Lock()
-		f.fragments.keep(g, data, sum)
-		f.mu.Unlock()
-
-		g.ready.Set()
-		r.assemblePage(ctx, g.start)
+		r.landFragment(ctx, g, data)
 	}
+}
+
+// landFragment passes a fragment to its waiters, and caches its page if that is now complete.
+func (r *reader) landFragment(ctx context.Context, g *fragment, data []byte) {
+	sum := crc32.Checksum(data, castagnoli)
+
+	r.f.mu.Lock()
+	r.f.fragments.keep(g, data, sum)
+	r.f.mu.Unlock()
+
+	g.ready.Set()
+	r.assemblePage(ctx, g.start)
 }
 
 // failFragments ends the fetches of a run with an error, and removes them from the history.

@@ -17,9 +17,13 @@ import (
 // slow.
 
 // acquire reserves want bytes of buffer memory for r, but no more than MaxBytes. It blocks until
-// the memory is available or r.ctx ends.
+// the memory is available or r.ctx ends. A peer's request goes on without memory instead.
 func (f *Fetcher) acquire(r *reader, want int64) error {
 	if !f.memory.TryAcquire(r.ref.Mount, want) {
+		if r.q.Role == ForPeer {
+			return nil
+		}
+
 		f.mu.Lock()
 		f.waiting++
 		watch := !f.reclaiming

@@ -19,7 +19,7 @@ type pageKey struct {
 	start int64
 }
 
-// pageFetch is an in-flight read of one page from the under store. It is guarded by the fetcher's
+// pageFetch is an in-flight read of one page from a peer or the store. It is guarded by the fetcher's
 // mu, and stays in Fetcher.inFlight until the page has been cached or caching has failed.
 //
 // Once the page has arrived, its buffer has one reference for the inFlight entry and one for each
@@ -29,6 +29,8 @@ type pageFetch struct {
 	key          pageKey
 	end          int64
 	source       *proto.FileRef // may be read without mu once ready is set
+	cachedByPeer bool           // likewise
+	depth        int            // the number of ancestors that it may be fetched from
 	ready        host.Event
 	done         bool
 	waiters      int
@@ -119,7 +121,7 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 	pf.err = err
 	var unregistered host.Event
 	if err != nil {
-		delete(f.inFlight, pf.key)
+		f.removeLocked(pf)
 		unregistered = pf.unregistered
 	} else {
 		for range pf.waiters {
@@ -134,11 +136,25 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 	}
 }
 
+// land passes a page to its waiters and then caches it, so that they do not wait for the disk.
+func (f *Fetcher) land(ctx context.Context, ref *blockstore.Ref, pf *pageFetch, buffer *rpc.PageBuffer) {
+	f.complete(pf, buffer, nil)
+	f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes())
+	f.unregister(ref, pf)
+}
+
+// removeLocked removes a fetch from inFlight, unless another one has superseded it.
+func (f *Fetcher) removeLocked(pf *pageFetch) {
+	if f.inFlight[pf.key] == pf {
+		delete(f.inFlight, pf.key)
+	}
+}
+
 // unregister removes a successful fetch from inFlight after the attempt to cache its page. Waiters
 // keep their references to the buffer.
 func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	f.mu.Lock()
-	delete(f.inFlight, pf.key)
+	f.removeLocked(pf)
 	if pf.wantedBytes > 0 {
 		f.c.Store.MarkFetchRead(ref, pf.key.start)
 		f.c.Store.AddReadVolume(ref, pf.key.start, min(pf.wantedBytes, pf.end-pf.key.start))
@@ -153,21 +169,27 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	}
 }
 
-// start fetches a run of contiguous pages in a new goroutine, and then calls after. The goroutine
+// start fetches a run of contiguous pages in a new goroutine. The goroutine
 // uses the trace span of request but ignores its cancellation, so canceling one reader does not
 // affect others that wait for the same pages. Every fetch of the run is completed, with a page or
 // an error.
 func (f *Fetcher) start(
-	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, after func(),
+	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin,
 ) {
 	for _, pf := range run {
-		pf.source = m
+		if from.only == "" { // Otherwise a failure says nothing about the object.
+			pf.source = m
+		}
 	}
 
 	own := *ref
 	traced := tracing.Continue(f.ctx, request)
 	err := f.group.Go(f.ctx, name, func() error {
-		defer after()
+		run := f.fetchFromPeers(traced, m, &own, run, from)
+		if len(run) == 0 {
+			return nil
+		}
+
 		if err := f.fetchSlots.Acquire(f.ctx, own.Mount, 1); err != nil {
 			f.failRun(run, stoppingError())
 			return nil
@@ -180,7 +202,6 @@ func (f *Fetcher) start(
 	})
 	if err != nil {
 		f.failRun(run, stoppingError())
-		after()
 	}
 }
 

@@ -17,7 +17,19 @@ func (f *Fetcher) Prefetch(ctx context.Context, file *proto.FileRef, offset, len
 	if err != nil {
 		return 0, err
 	}
-	return f.prefetch(ctx, file, ref, offset, length)
+	return f.prefetch(ctx, file, ref, offset, length, origin{})
+}
+
+// PrefetchFrom is like Prefetch, but its only source is the cache of the worker at address. It
+// returns NotFound if that worker lacks a page.
+func (f *Fetcher) PrefetchFrom(
+	ctx context.Context, file *proto.FileRef, offset, length int64, address string,
+) (int64, error) {
+	ref, err := Ref(file)
+	if err != nil {
+		return 0, err
+	}
+	return f.prefetch(ctx, file, ref, offset, length, origin{only: address})
 }
 
 // PrefetchUnread is like Prefetch, but the store keeps the blocks that it adds for their first
@@ -29,11 +41,11 @@ func (f *Fetcher) PrefetchUnread(ctx context.Context, file *proto.FileRef, offse
 	}
 
 	ref.Prefetched = true
-	return f.prefetch(ctx, file, ref, offset, length)
+	return f.prefetch(ctx, file, ref, offset, length, origin{})
 }
 
 func (f *Fetcher) prefetch(
-	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, offset, length int64,
+	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, offset, length int64, from origin,
 ) (fetched int64, err error) {
 	if offset < 0 || length < 0 {
 		return 0, dfs.Errorf(dfs.InvalidArgument, "cache", file.UfsPath, "range %d+%d: both must be at least 0",
@@ -63,7 +75,7 @@ func (f *Fetcher) prefetch(
 	defer f.prefetchSlots.Release(ref.Mount, weight)
 
 	for range prefetchAttempts {
-		n, err := f.prefetchMissing(ctx, file, ref, offset, end)
+		n, err := f.prefetchMissing(ctx, file, ref, offset, end, from)
 		fetched += n
 		if err != nil {
 			return fetched, dfs.Wrap(err, "cache", file.UfsPath)
@@ -135,9 +147,9 @@ func noSpaceError(file *proto.FileRef) error {
 // read at a time, and waits until they are cached. It takes no references to the page buffers, so
 // the buffers can be reused while they are still in the CPU cache.
 func (f *Fetcher) prefetchMissing(
-	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, from, end int64,
+	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, offset, end int64, from origin,
 ) (fetched int64, err error) {
-	for at := from; at < end; {
+	for at := offset; at < end; {
 		var run []*pageFetch
 		run, at = f.registerRun(ref, at, end, max(f.c.MaxRunBytes, prefetchRunBytes))
 		if len(run) == 0 {
@@ -151,7 +163,7 @@ func (f *Fetcher) prefetchMissing(
 			return fetched, err
 		}
 
-		f.start(f.ctx, "keep", file, ref, run, func() {})
+		f.start(f.ctx, "keep", file, ref, run, from)
 		for _, pf := range run {
 			if err := pf.ready.Wait(ctx); err != nil {
 				return fetched, err

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
 var (
@@ -29,6 +30,7 @@ type reader struct {
 	ref       *blockstore.Ref
 	next, end int64
 	consume   func(Piece) error
+	ancestors []string // in the broadcast tree; see setAncestors
 
 	// fetches are the page fetches that the reader is waiting for. They cover contiguous pages,
 	// starting at offset next.
@@ -41,6 +43,13 @@ type reader struct {
 	// if the reader holds no memory. It is guarded by the fetcher's mu. While it is set, mu also
 	// guards fetches and held, which reclaim may clear.
 	consumingSince time.Time
+}
+
+// setAncestors makes the reader fetch its misses from a broadcast tree, as extra copies, unless the
+// list is empty.
+func (r *reader) setAncestors(ancestors []string) {
+	r.ancestors = ancestors
+	r.ref.Extra = len(ancestors) > 0
 }
 
 // run serves the range page by page. It checks the context for each page, because cache hits never
@@ -110,7 +119,15 @@ func (r *reader) deliver(p Piece) error {
 	return err
 }
 
-// miss starts fetching the next pages from the under store. If the request is CachedOnly or the
+// deliverFetched delivers the next bytes after a miss. buffer backs data.
+func (r *reader) deliverFetched(data []byte, buffer *rpc.PageBuffer, cachedByPeer bool) error {
+	return r.deliver(Piece{
+		Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli),
+		CachedByPeer: cachedByPeer,
+	})
+}
+
+// miss starts fetching the next pages. If the request is CachedOnly or the
 // file is unpersisted, it returns NotFound instead, which makes the client try another worker.
 func (r *reader) miss() error {
 	switch {
@@ -120,6 +137,8 @@ func (r *reader) miss() error {
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath,
 			"bytes at %d are not on this worker and the under store does not have "+
 				"them yet: read from a worker that has the block", r.next)
+	case r.q.Role != AsRoot:
+		return r.missInBroadcast()
 	}
 
 	if hit, err := r.fromFragment(); hit || err != nil {
@@ -135,13 +154,38 @@ func (r *reader) miss() error {
 	if fetched, err := r.fetchFragments(); fetched || err != nil {
 		return err
 	}
+	return r.fetchPages()
+}
 
+// missInBroadcast is miss for a relay or a peer. It always caches whole pages, because other workers
+// are about to ask for them.
+func (r *reader) missInBroadcast() error {
+	if err := r.f.c.Store.Stalled(); err != nil {
+		return dfs.Wrap(err, "read", r.q.File.UfsPath)
+	}
+
+	if r.q.Role == AsRelay {
+		ancestors, err := r.f.c.Peers.Ancestors(r.ctx, r.ref, r.next)
+		if err != nil {
+			return err
+		}
+		r.setAncestors(ancestors)
+	}
+	return r.fetchPages()
+}
+
+// fetchPages makes the reader wait for the next pages.
+func (r *reader) fetchPages() error {
 	want := min(r.end-r.next+dfs.PageSizeBytes, r.f.c.MaxRunBytes)
 	if err := r.f.acquire(r, want); err != nil {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
 	}
 
-	start, _ := r.ref.PageSpan(r.next)
+	start, end := r.ref.PageSpan(r.next)
+	if r.held == 0 { // Any stream may hold one page.
+		want = end - start
+	}
+
 	r.join(start, want)
 	if len(r.fetches) == 0 { // The page was cached in the meantime.
 		r.f.release(r)
@@ -175,7 +219,7 @@ func (r *reader) join(at, limit int64) {
 		key := pageKey{r.ref.File, start}
 		pf := r.f.inFlight[key]
 		switch {
-		case pf != nil:
+		case pf != nil && r.mayWaitFor(pf):
 			probeShared.Reached(r.f.h)
 			r.f.Counters.SharedPages.Add(1)
 			extendRun = false
@@ -184,6 +228,7 @@ func (r *reader) join(at, limit int64) {
 			continue
 		default:
 			pf = r.f.newPageFetch(key, end)
+			pf.depth = len(r.ancestors)
 			if !extendRun {
 				runs = append(runs, nil)
 			}
@@ -200,8 +245,14 @@ func (r *reader) join(at, limit int64) {
 	r.f.mu.Unlock()
 
 	for _, run := range runs {
-		r.f.start(r.ctx, "fetch", r.q.File, r.ref, run, func() {})
+		r.f.start(r.ctx, "fetch", r.q.File, r.ref, run, origin{ancestors: r.ancestors})
 	}
+}
+
+// mayWaitFor reports whether the reader may share a fetch. A peer may not if the fetch is deeper in a
+// tree than the peer believes, because it could be waiting for that peer. The caller must hold mu.
+func (r *reader) mayWaitFor(pf *pageFetch) bool {
+	return r.q.Role != ForPeer || pf.done || pf.depth <= len(r.ancestors)
 }
 
 // fromFetch serves the next piece from the first fetch in r.fetches. It releases the reader's
@@ -226,7 +277,7 @@ func (r *reader) fromFetch() error {
 
 	end := min(pf.end, r.end)
 	data := buffer.Bytes()[r.next-pf.key.start : end-pf.key.start]
-	err = r.deliver(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
+	err = r.deliverFetched(data, buffer, pf.cachedByPeer)
 	if err == nil && len(r.fetches) == 0 {
 		r.f.release(r)
 	}
@@ -256,9 +307,18 @@ func (r *reader) nextCached() int64 {
 	return r.end
 }
 
-// readUncached serves a read directly from the under store, up to the offset end. The read is not
+// readUncached serves a read from holders or the store, up to the offset end. The read is not
 // shared with other readers and buffers only one page.
 func (r *reader) readUncached(end int64) error {
+	t := &peers.Transfer{File: r.q.File, Ref: r.ref, Next: r.next, End: end}
+	t.Deliver = func(buffer *rpc.PageBuffer, cached bool) error {
+		defer buffer.Free()
+		return r.deliverFetched(buffer.Bytes(), buffer, cached)
+	}
+	if err := r.f.readFromHolders(r.ctx, t); err != nil || r.next == end {
+		return err
+	}
+
 	body, err := r.f.open(r.ctx, r.q.File, r.next, end-r.next)
 	if err != nil {
 		return err
@@ -271,8 +331,7 @@ func (r *reader) readUncached(end int64) error {
 		err := r.f.readFull(body, buffer.Bytes(), r.q.File, r.next)
 		if err == nil {
 			r.f.Counters.BytesFetched.Add(int64(len(buffer.Bytes())))
-			data := buffer.Bytes()
-			err = r.deliver(Piece{Offset: r.next, Data: data, Buffer: buffer, CRC32C: crc32.Checksum(data, castagnoli)})
+			err = r.deliverFetched(buffer.Bytes(), buffer, false)
 		}
 
 		buffer.Free()

@@ -18,8 +18,7 @@ var (
 	buggifyFetchFails = host.NewBuggify("a fetch fails")
 )
 
-// fetch reads a run of contiguous pages from the under store with one ranged read. It delivers each
-// page to the waiting readers before caching it, so that readers do not wait for the disk. An error
+// fetch reads a run of contiguous pages from the under store with one ranged read. An error
 // fails only the remaining pages; earlier pages are valid because the fingerprint was checked when
 // the read was opened.
 func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch) {
@@ -39,9 +38,7 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 			return
 		}
 		f.Counters.BytesFetched.Add(pf.end - pf.key.start)
-		f.complete(pf, buffer, nil)
-		f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes())
-		f.unregister(ref, pf)
+		f.land(ctx, ref, pf, buffer)
 	}
 }
 
