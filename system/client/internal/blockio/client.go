@@ -6,7 +6,8 @@
 // package placement ranks them. It verifies each chunk, and after a failure continues at the same
 // offset on the next worker. Package readahead decides how far ahead of a read to stream, and the
 // File's streamCache keeps those streams for the following reads. Package prefetch sees all reads,
-// and has workers fetch the other small files of the directories being read.
+// and has workers fetch the other small files of the directories being read. A worker may refer
+// the reader of a hot block to a relay (relay.go).
 //
 // A Writer cuts data into pages and passes them to a sink, which implements the write type. The
 // sink uses one upload per destination worker. An upload buffers the data that it has sent, so that
@@ -39,6 +40,7 @@ type Client struct {
 type engine struct {
 	*session.Conn
 	workers        *workerList
+	relays         *relayTable
 	shortCircuit   *shortCircuit
 	prefetches     *batcher[*pb.PrefetchRange, *pb.PrefetchResult]
 	lookups        *batcher[*pb.LocalRead, *pb.LocalExtent]
@@ -64,6 +66,7 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 	e := &engine{
 		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
 		prefetches: newBatcher(conn, cacheBase, callLoad), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
+		relays:         newRelayTable(conn.Host, conn.Config.Machine, conn.Config.Zone),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
 		cacheFills:     host.NewSemaphore(conn.Host, maxCacheFills),
 		localReads:     localReporter{conn: conn, sending: host.NewMutex(conn.Host)},

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -30,6 +32,9 @@ type content struct {
 
 	throttle Throttle     // may be nil
 	verified *VerifiedSet // may be nil
+
+	fromRootBytes   atomic.Int64              // streamed sequentially, and not by a relay, since the last referral
+	localCopyMissed atomic.Pointer[time.Time] // when openLocalCopy last found nothing
 
 	mu  sync.Mutex
 	ref *pb.FileRef // never modified, but replaced when the file becomes persisted

@@ -1,6 +1,7 @@
 package blockio
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -118,8 +119,9 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 
 // rangeBatch holds the pieces that are read from one worker in one request.
 type rangeBatch struct {
-	worker *Worker
-	pieces []*piece
+	worker  *Worker
+	relayed bool // worker is a relay
+	pieces  []*piece
 }
 
 // readParallel requests each piece once, and returns the unfinished pieces in order. It ignores
@@ -130,9 +132,11 @@ func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, piece
 	for _, e := range t.batches(ctx, readType, pieces) {
 		// If Go fails, the batch's pieces stay unfinished and are returned.
 		_ = group.Go(ctx, "read-ranges", func() error {
-			if err := t.fetch(ctx, readType, e); err != nil && ctx.Err() == nil {
+			if err := t.fetch(ctx, readType, e); err != nil && err != errReferred && ctx.Err() == nil {
 				core.Counters.Failovers.Add(1)
-				if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
+				if e.relayed {
+					core.relayFailed(e.worker, err)
+				} else if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
 					core.workers.suspect(e.worker.Address)
 				}
 			}
@@ -148,7 +152,12 @@ func (t *content) readParallel(ctx context.Context, readType dfs.ReadType, piece
 // batches reads local pieces directly and groups the others by worker, in a deterministic order. It
 // stops at a block for which it finds no worker.
 func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*piece) (all []*rangeBatch) {
-	open := make(map[dfs.WorkerID]*rangeBatch)
+	type target struct {
+		worker  dfs.WorkerID
+		relayed bool
+	}
+
+	open := make(map[target]*rangeBatch)
 	for _, p := range pieces {
 		replicas := t.stripeWorkers(ctx, p.offset)
 		if len(replicas) == 0 {
@@ -163,11 +172,13 @@ func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*
 			continue
 		}
 
-		w := replicaAt(replicas, p.offset)
-		e := open[w.ID]
+		relay := t.relayFor(readType, p.offset, len(p.buf) < dfs.PageSizeBytes)
+		w := cmp.Or(relay, replicaAt(replicas, p.offset))
+		key := target{w.ID, relay != nil}
+		e := open[key]
 		if e == nil || len(e.pieces) == rangesInRequest {
-			e = &rangeBatch{worker: w}
-			open[w.ID], all = e, append(all, e)
+			e = &rangeBatch{worker: w, relayed: key.relayed}
+			open[key], all = e, append(all, e)
 		}
 		e.pieces = append(e.pieces, p)
 	}
@@ -182,9 +193,15 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 		ranges = append(ranges, &pb.Range{Offset: p.offset, Length: int64(len(p.buf))})
 	}
 
-	s, err := t.openRange(ctx, e.worker,
-		&pb.ReadRequest{File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length,
-			ReadType: pb.ReadType(readType), ExtraRanges: ranges[1:], Sparse: true})
+	q := &pb.ReadRequest{
+		File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length, ReadType: pb.ReadType(readType),
+		ExtraRanges: ranges[1:], Sparse: true, Relayed: e.relayed,
+	}
+	if mayBroadcast(t.status, readType) {
+		q.Reader = t.c.core.relays.describe()
+	}
+
+	s, err := t.openRange(ctx, e.worker, q)
 	if err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"time"
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
@@ -20,19 +21,19 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // rangeStream receives one range from one worker, holding one chunk at a time. Only cancel may be
 // called concurrently.
 type rangeStream struct {
-	c        *engine
-	content  *content
-	readType dfs.ReadType
-	worker   *Worker
-	stream   pb.Data_ReadClient
-	cancel   context.CancelFunc
-	page     *rpc.ReadPage
-	pieces   [][]byte // the data of page, as the slices in which it arrived
-	rest     [][]byte // the unconsumed pieces; none is empty
-	next     int64    // the file offset of the first byte not yet received
-	end      int64
-	served   bool // a chunk has been received
-	stall    *stallDetector
+	c       *engine
+	content *content
+	request *pb.ReadRequest
+	worker  *Worker
+	stream  pb.Data_ReadClient
+	cancel  context.CancelFunc
+	page    *rpc.ReadPage
+	pieces  [][]byte // the data of page, as the slices in which it arrived
+	rest    [][]byte // the unconsumed pieces; none is empty
+	next    int64    // the file offset of the first byte not yet received
+	end     int64
+	served  bool // a chunk has been received
+	stall   *stallDetector
 }
 
 // openRange requests a range from a worker without waiting for a response. The caller must close
@@ -55,7 +56,7 @@ func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequ
 	page.InFrames = true
 
 	s := &rangeStream{
-		c: c, content: t, readType: dfs.ReadType(request.ReadType), worker: w, stream: stream, cancel: cancel,
+		c: c, content: t, request: request, worker: w, stream: stream, cancel: cancel,
 		page: page,
 		next: request.Offset, end: request.Offset + request.Length, stall: c.newStallDetector(inner, cancel),
 	}
@@ -95,8 +96,8 @@ func (s *rangeStream) copyTo(p []byte) (n int) {
 }
 
 // receive receives the next chunk and verifies its offset, length and checksum. It returns
-// Unavailable if the worker stalled or ended early, Unknown for unrequested bytes, and Corrupted
-// for a checksum mismatch. After an error the stream can only be closed.
+// Unavailable if the worker stalled or ended early, Unknown for unrequested bytes, Corrupted
+// for a checksum mismatch, and errReferred. After an error the stream can only be closed.
 func (s *rangeStream) receive() error {
 	began := s.c.Host.Now()
 
@@ -136,16 +137,37 @@ func (s *rangeStream) receive() error {
 		s.c.workers.clearSuspicion(s.worker.Address)
 	}
 
+	s.content.acceptRelay(s.page.Relay, s.next)
+	if s.page.Relay != nil && length == 0 {
+		return errReferred
+	}
+	if !s.request.Relayed && !s.request.Sparse {
+		s.content.fromRootBytes.Add(length)
+	}
+
 	s.c.Counters.BytesRead.Add(length)
 	if s.page.Cached {
 		s.c.Counters.BytesFromCache.Add(length)
-		s.c.workers.observeWait(s.worker.Address, s.c.Host.Now().Sub(began))
+		s.observeWait(s.c.Host.Now().Sub(began))
 	}
 
-	s.content.c.noteRead(s.content.status, s.readType, length, s.page.Cached)
+	s.content.c.noteRead(s.content.status, dfs.ReadType(s.request.ReadType), length, s.page.Cached)
 	s.rest = s.pieces
 	s.next += length
 	return nil
+}
+
+// observeWait records how long a cached chunk took to arrive. A relay of a file with several pages
+// is not judged, because it can be no faster than its tree.
+func (s *rangeStream) observeWait(took time.Duration) {
+	if s.request.Relayed && s.content.status.Length > dfs.PageSizeBytes {
+		return
+	}
+
+	s.c.workers.observeWait(s.worker.Address, took)
+	if s.request.Relayed && s.c.workers.suspected(s.worker.Address) {
+		s.c.relays.fail(s.worker.Address)
+	}
 }
 
 // close cancels the stream and frees its buffers.
@@ -176,6 +198,9 @@ type rangeReader struct {
 	retry      session.Retrier
 	last       error // why the last worker failed
 	progress   bool  // bytes were delivered since the last failure
+
+	referrals, relayFailures int
+	direct                   bool // the read uses no more relays
 }
 
 // newRangeReader returns a reader for [offset, end), truncated at the end of the block. The caller
@@ -220,8 +245,15 @@ func (r *rangeReader) peek() ([]byte, error) {
 			return data, nil
 		}
 
-		if err := r.failed(r.stream.worker, err); err != nil {
-			return nil, err
+		switch w := r.stream.worker; {
+		case err == errReferred && !r.direct:
+			r.referred(w)
+		case r.stream.request.Relayed && r.ctx.Err() == nil:
+			r.leaveRelay(w, err)
+		default:
+			if err := r.failed(w, err); err != nil {
+				return nil, err
+			}
 		}
 	}
 }
@@ -266,6 +298,7 @@ func (r *rangeReader) close() {
 // open opens a stream to the next candidate worker, and looks the candidates up again if all have
 // been tried. It retries internally, so the caller must not retry an error.
 func (r *rangeReader) open() error {
+	r.openRelay()
 	for r.stream == nil {
 		if len(r.candidates) == 0 {
 			if err := r.nextRound(); err != nil {
@@ -286,12 +319,53 @@ func (r *rangeReader) open() error {
 	return nil
 }
 
+// openRelay opens a stream to the range's relay, if it has one.
+func (r *rangeReader) openRelay() {
+	w := r.content.relayFor(r.readType, r.next, r.sparse && r.end-r.next < dfs.PageSizeBytes)
+	if w == nil || r.direct {
+		return
+	}
+
+	q := r.request()
+	q.Relayed = true
+	stream, err := r.content.openRange(r.ctx, w, q)
+	if err == nil {
+		r.stream = stream
+	} else if r.ctx.Err() == nil {
+		r.leaveRelay(w, err)
+	}
+}
+
+// referred handles a referral by root, which stays the first candidate in case the relay fails.
+func (r *rangeReader) referred(root *Worker) {
+	r.close()
+	r.candidates = append([]*Worker{root}, r.candidates...)
+	r.referrals++
+	r.direct = r.direct || r.referrals > maxRelayAttempts
+}
+
+// leaveRelay handles an error from a relay. If the relay has stalled, the cause may be the under
+// store, and another one would only prolong the wait.
+func (r *rangeReader) leaveRelay(relay *Worker, err error) {
+	stalled := r.stream != nil && r.stream.stall.stalled.Load()
+	r.close()
+
+	core := r.content.c.core
+	core.Counters.Failovers.Add(1)
+	r.relayFailures++
+	r.direct = !core.relayFailed(relay, err) || stalled || r.relayFailures >= maxRelayAttempts
+}
+
 // request returns the request for the rest of the range.
 func (r *rangeReader) request() *pb.ReadRequest {
-	return &pb.ReadRequest{
+	q := &pb.ReadRequest{
 		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
 		Sparse: r.sparse,
 	}
+	if !r.direct && mayBroadcast(r.content.status, r.readType) {
+		q.Reader = r.content.c.core.relays.describe()
+	}
+	return q
 }
 
 // nextRound looks up the workers that may have the block. Unless this is the first lookup, it backs

@@ -1,6 +1,7 @@
 package blockio
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/crc32"
@@ -43,7 +44,7 @@ func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, o Optio
 		_ = g.Wait(context.WithoutCancel(ctx))
 	}
 
-	batches := c.batchFiles(ctx, files)
+	batches := c.batchFiles(ctx, files, o.ReadType)
 	inParallel(len(batches), func(i int) { c.readBatch(ctx, batches[i], files, o.ReadType, results) })
 
 	var rest []int
@@ -60,15 +61,22 @@ func (c *Client) ReadFiles(ctx context.Context, files []*dfs.FileStatus, o Optio
 	return results
 }
 
-// batchFiles groups the small files by their preferred worker.
-func (c *Client) batchFiles(ctx context.Context, files []*dfs.FileStatus) (batches []*fileBatch) {
+// batchFiles groups the small files by their preferred worker. It omits those that have a relay.
+func (c *Client) batchFiles(
+	ctx context.Context, files []*dfs.FileStatus, readType dfs.ReadType,
+) (batches []*fileBatch) {
 	open := map[string]*fileBatch{}
 	for i, s := range files {
 		if !isSmallPersisted(s) || s.Length > s.BlockSize {
 			continue
 		}
 
-		workers, err := newContent(c, s).candidates(ctx, 0)
+		t := newContent(c, s)
+		if t.relayFor(readType, 0, false) != nil {
+			continue
+		}
+
+		workers, err := t.candidates(ctx, 0)
 		if err != nil {
 			break
 		}
@@ -93,7 +101,7 @@ func (c *Client) readBatch(
 		return
 	}
 
-	q := &pb.ReadFilesRequest{ReadType: pb.ReadType(readType)}
+	q := &pb.ReadFilesRequest{ReadType: pb.ReadType(readType), Reader: c.core.relays.describe()}
 	for _, i := range b.indexes {
 		q.Files = append(q.Files, refOf(files[i]))
 	}
@@ -121,6 +129,10 @@ func (c *Client) acceptFile(s *dfs.FileStatus, readType dfs.ReadType, got *pb.Fi
 	if crc32.Checksum(got.Data, castagnoli) != got.Crc32C {
 		c.core.Counters.CorruptChunks.Add(1)
 		return false
+	}
+
+	if got.Relay != nil {
+		newContent(c, s).acceptRelay(got.Relay, 0)
 	}
 
 	c.core.Counters.BytesRead.Add(s.Length)
@@ -153,7 +165,8 @@ func (c *Client) readCached(ctx context.Context, file *dfs.FileStatus, p []byte)
 		return false
 	}
 
-	address := workers[0].Address
+	relay := t.relayFor(c.core.Config.ReadType, 0, false)
+	address := cmp.Or(relay, workers[0]).Address
 	if c.core.shortCircuit.mayBeLocal(localSource{address, true}) || !c.core.cacheMisses.worthAsking(address) {
 		return false
 	}
@@ -164,6 +177,10 @@ func (c *Client) readCached(ctx context.Context, file *dfs.FileStatus, p []byte)
 	}
 
 	got, err := c.core.cachedReads.do(ctx, stub, batchKey{address, file.MountID}, t.fileRef())
+	if err == nil && relay != nil { // A batch may mix both kinds of file, so the relay has answered as a root.
+		got.Relay = nil
+	}
+
 	hit := err == nil && c.acceptFile(file, c.core.Config.ReadType, got)
 	c.core.cacheMisses.record(address, hit)
 	if hit {
@@ -175,7 +192,7 @@ func (c *Client) readCached(ctx context.Context, file *dfs.FileStatus, p []byte)
 // callReadCached is the batchCall of readCached.
 func (c *engine) callReadCached(ctx context.Context, stub pb.DataClient, files []*pb.FileRef) ([]*pb.FileData, error) {
 	response, err := stub.ReadFiles(ctx, &pb.ReadFilesRequest{
-		Files: files, ReadType: pb.ReadType(c.Config.ReadType), CachedOnly: true,
+		Files: files, ReadType: pb.ReadType(c.Config.ReadType), CachedOnly: true, Reader: c.relays.describe(),
 	})
 	return response.GetFiles(), err
 }

@@ -131,6 +131,7 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 	n, err := part.read(p, offset)
 	t.releaseExtent(part, err != nil)
 	if err != nil {
+		t.localCopyMissed.Store(new(t.c.core.Host.Now()))
 		t.c.core.shortCircuit.record(localSource{part.address, isSmallPersisted(t.status)}, false)
 		return 0
 	}
@@ -213,7 +214,7 @@ func (t *content) closeExtent(part *localExtent) {
 }
 
 // lookUpLocal opens the cache file of the block at offset. It gets the file's location from the
-// block's preferred worker. It returns nil on any failure. The caller then streams the data, and
+// block's root or from the worker on this machine. It returns nil on any failure. The caller then streams the data, and
 // the stream reports any real error.
 func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
 	sc := t.c.core.shortCircuit
@@ -227,23 +228,41 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 		return nil
 	}
 
+	if candidates[0].Machine != t.c.core.Config.Machine {
+		if part := t.openLocalCopy(ctx, readType, offset); part != nil {
+			return part
+		}
+	}
+
 	source := localSource{candidates[0].Address, isSmallPersisted(t.status)}
 	if !sc.worthAsking(source) {
 		return nil
 	}
+
+	part := t.openExtent(ctx, source.address, readType, offset)
+	if part != nil {
+		sc.markLocal(source)
+	}
+	if part != nil || sc.open.Load() < maxLocalExtents {
+		sc.record(source, part != nil)
+	}
+	return part
+}
+
+// openExtent makes what one worker has cached at offset the current extent, and returns it, or nil.
+func (t *content) openExtent(ctx context.Context, address string, readType dfs.ReadType, offset int64) *localExtent {
+	sc := t.c.core.shortCircuit
 	if sc.open.Add(1) > maxLocalExtents {
 		sc.open.Add(-1)
 		return nil
 	}
 
-	part := t.openLocal(ctx, source.address, readType, offset)
-	sc.record(source, part != nil)
+	part := t.openLocal(ctx, address, readType, offset)
 	if part == nil {
 		sc.open.Add(-1)
 		return nil
 	}
 
-	sc.markLocal(source)
 	t.setExtent(part)
 	return part
 }
