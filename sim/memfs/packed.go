@@ -10,8 +10,8 @@ import (
 // packed is a compact, lossless encoding of a file's contents. The empty string is an empty file.
 // Any other value starts with a format byte and a 4-byte size. There are two formats:
 //
-//   - generated stores only the content.ID from which all bytes can be regenerated. It suits cached
-//     copies of the workload's files.
+//   - generated stores only the content.ID from which the bytes can be regenerated, and then the
+//     start and end (4 bytes each) of the holes. It suits cached copies of the workload's files.
 //   - sparse stores the index (1 byte) and value (uvarint) of each nonzero 8-byte word. It suits a
 //     worker's meta files, which are mostly zeros.
 type packed string
@@ -41,6 +41,9 @@ func (k packed) read(p []byte, offset int) {
 	rest := []byte(k[headBytes:])
 	if k[0] == generated {
 		content.ID(binary.LittleEndian.Uint64(rest)).Fill(p, int64(offset))
+		for _, h := range k.holes() {
+			clear(p[min(max(h.start-offset, 0), len(p)):min(max(h.end-offset, 0), len(p))])
+		}
 		return
 	}
 
@@ -56,17 +59,60 @@ func (k packed) read(p []byte, offset int) {
 	}
 }
 
+// hole is a range of zeros in a generated file.
+type hole struct{ start, end int }
+
+// holes returns the holes of a file that is generated or empty.
+func (k packed) holes() (all []hole) {
+	for at := headBytes + wordBytes; at < len(k); at += 8 {
+		pair := []byte(k[at : at+8])
+		all = append(all, hole{int(binary.LittleEndian.Uint32(pair)), int(binary.LittleEndian.Uint32(pair[4:]))})
+	}
+	return all
+}
+
+// withGenerated is with for the generated format. p must be the output of a content.ID, and must
+// either replace the file or have the same ID as the rest of it.
+func (k packed) withGenerated(p []byte, offset int) (packed, bool) {
+	end := offset + len(p)
+	size := max(k.size(), end)
+	id, ok := content.FromRange(p, int64(offset))
+	if !ok || size > math.MaxInt32 {
+		return "", false
+	}
+
+	out := binary.LittleEndian.AppendUint32([]byte{generated}, uint32(size))
+	out = binary.LittleEndian.AppendUint64(out, uint64(id))
+	if len(p) == size {
+		k = ""
+	}
+
+	sameID := k == "" || (k[0] == generated && string(k[headBytes:len(out)]) == string(out[headBytes:]))
+	if !sameID || id.FirstMismatch(p, int64(offset)) >= 0 {
+		return "", false
+	}
+
+	for _, h := range append(k.holes(), hole{k.size(), size}) {
+		for _, left := range []hole{{h.start, min(h.end, offset)}, {max(h.start, end), h.end}} {
+			if left.start < left.end {
+				out = binary.LittleEndian.AppendUint32(out, uint32(left.start))
+				out = binary.LittleEndian.AppendUint32(out, uint32(left.end))
+			}
+		}
+	}
+	return packed(out), true
+}
+
 // with returns the file that results from writing p at offset, or false if neither format can
-// represent the result. It uses the generated format only if p covers the whole file and equals the
-// output of a content.ID. Otherwise it re-encodes the whole file in the sparse format, which is
-// cheap because sparse files are small.
+// represent the result. Unless the generated format can, it re-encodes the whole file in the sparse
+// format, which is cheap because sparse files are small.
 func (k packed) with(p []byte, offset int) (packed, bool) {
+	if next, ok := k.withGenerated(p, offset); ok {
+		return next, true
+	}
+
 	size := max(k.size(), offset+len(p))
 	out := binary.LittleEndian.AppendUint32(make([]byte, 1, 128), uint32(size))
-	if id, ok := content.FromPrefix(p); ok && len(p) == size && size <= math.MaxInt32 && id.FirstMismatch(p, 0) < 0 {
-		out[0] = generated
-		return packed(binary.LittleEndian.AppendUint64(out, uint64(id))), true
-	}
 	if size > maxSparseBytes {
 		return "", false
 	}
