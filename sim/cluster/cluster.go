@@ -68,8 +68,7 @@ const (
 	storeURI    = "sim://" + storeNode
 )
 
-// Config describes a cluster. Zero values select the defaults. The cluster does not model TLS or
-// reads between workers.
+// Config describes a cluster. Zero values select the defaults. The cluster does not model TLS.
 type Config struct {
 	Masters     int
 	Workers     int

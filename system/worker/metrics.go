@@ -13,7 +13,7 @@ import (
 // RegisterMetrics adds the worker's metrics to reg. They are read at each scrape.
 func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	served, store := &w.data.Counters, &w.store.Counters
-	reg.Values("read_bytes_total", "Bytes that clients read, by source: cache, store (after a miss), "+
+	reg.Values("read_bytes_total", "Bytes that clients read, by source: cache (of any worker), store, "+
 		"local (short-circuit reads) or passthrough (estimated as the size of the opened files).",
 		[]string{"source"}, func(emit metrics.Emit) {
 			emit(float64(served.CacheBytes.Load()), "cache")
@@ -25,6 +25,13 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	reg.Count("written_bytes_total", "Bytes that clients wrote.", served.WriteBytes.Load)
 	reg.Count("fetched_bytes_total", "Bytes fetched from under stores, including prefetches and loads.",
 		w.fetcher.Counters.BytesFetched.Load)
+	reg.Count("peer_received_bytes_total", "Bytes fetched from other workers.", w.peers.Counters.ReceivedBytes.Load)
+	reg.Count("peer_sent_bytes_total", "Bytes sent to other workers.", served.PeerBytes.Load)
+	reg.Count("peer_requests_total", "Requests to other workers for data, or for a place in a broadcast.",
+		w.peers.Counters.Requests.Load)
+	reg.Count("peer_failures_total", "Those of the requests that were given up because the worker failed or was slow.",
+		w.peers.Counters.Failures.Load)
+	reg.Count("referrals_total", "Reads of hot blocks that were answered with a relay.", w.root.Referrals.Load)
 	reg.Count("prefetched_bytes_total", "Bytes cached for plans and by the prefetching of directories.",
 		store.PrefetchedBytes.Load)
 	reg.Count("prefetch_wasted_bytes_total", "Prefetched bytes that left the cache without having been read.",

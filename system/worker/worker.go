@@ -44,10 +44,12 @@ import (
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/broadcast"
 	"github.com/forebay/forebay/system/worker/internal/dataserver"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/internal/membership"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
+	"github.com/forebay/forebay/system/worker/internal/peers"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -147,6 +149,8 @@ type Worker struct {
 	store     *blockstore.Store
 	inventory Inventory // store, or a wrapper of it
 	fetcher   *fetch.Fetcher
+	peers     *peers.Client
+	root      *broadcast.Root
 	data      *dataserver.Server
 	missRatio *missratio.Estimator
 	fdServer  host.FDServer // nil if the host cannot pass file descriptors
@@ -199,10 +203,20 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	w.members = membership.New(h, w.id, w.masters.members)
 	w.authority = &authority{h: h, masters: w.masters, fetching: host.NewMutex(h)}
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
+	w.peers = peers.New(h, peers.Config{
+		Address: c.Address, Zone: c.Zone, Ring: w.members.Ring, Pin: c.Pin, Logger: w.log,
+	})
+	w.root = broadcast.New(h, broadcast.Config{
+		Address: c.Address, Machine: c.Machine, Zone: c.Zone, Ring: w.members.Ring,
+	})
+
+	c.Fetch.Peers = w.peers
 	c.Fetch.Store = w.store
 	c.Fetch.Mount = w.mounts.get
 	c.Fetch.Logger = w.log
 	w.fetcher = fetch.New(h, c.Fetch)
+
+	c.Data.Root = w.root
 	c.Data.Store = w.store
 	c.Data.Fetcher = w.fetcher
 	c.Data.Mount = w.mounts.get
@@ -242,6 +256,12 @@ func (w *Worker) Store() *blockstore.Store { return w.store }
 
 // Fetcher returns the fetcher, for metrics and tests.
 func (w *Worker) Fetcher() *fetch.Fetcher { return w.fetcher }
+
+// Peers returns the statistics of the reads from other workers, for tests.
+func (w *Worker) Peers() *peers.Counters { return &w.peers.Counters }
+
+// Served returns the bytes that the worker has served, for tests.
+func (w *Worker) Served() *dataserver.Counters { return &w.data.Counters }
 
 // Register adds the worker's services to a server. Call it before the server serves.
 func (w *Worker) Register(s grpc.ServiceRegistrar) {
@@ -293,6 +313,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 
 	w.data.Close()
 	w.fetcher.Close()
+	w.peers.Close()
 	w.store.Close()
 	w.mounts.close()
 	w.members.Close()
