@@ -9,7 +9,8 @@ import (
 
 // Pins checks that workers do not evict pinned pages. It tracks file versions that were pinned
 // before any page was cached. A worker that holds such a page must keep it for as long as the
-// version is tracked and the worker does not restart.
+// version is tracked and the worker neither restarts nor hands blocks over. Extra copies are not
+// pinned.
 type Pins struct {
 	log     *Log
 	tracked []*trackedFile
@@ -27,8 +28,9 @@ type cachedPages struct {
 	pages   []int64
 	// inherited are the pages of the first check of this process. A crash may have torn them, which
 	// the worker finds only when it reads them.
-	inherited []int64
-	badPages  int64 // the number of pages that had failed their checksum
+	inherited  []int64
+	badPages   int64 // the number of pages that had failed their checksum
+	handedOver int64 // the number of blocks that had been turned into extra copies
 }
 
 // NewPins returns an oracle that tracks no files.
@@ -56,7 +58,7 @@ func (o *Pins) Check(
 		}
 		var pages []int64
 		for at := int64(0); at < ref.Length; at += dfs.PageSizeBytes {
-			if store.Has(ref, at) {
+			if store.Has(ref, at) && !store.IsExtra(dfs.BlockID{File: ref.File, Index: uint32(at / ref.BlockSize)}) {
 				pages = append(pages, at)
 			}
 		}
@@ -70,6 +72,11 @@ func (o *Pins) Check(
 		h := &w.held[i]
 		if h.process != process {
 			*h = cachedPages{worker: worker, process: process, inherited: pages}
+		}
+
+		if n := store.Counters.HandedOverBlocks.Load(); n != h.handedOver {
+			h.handedOver = n
+			h.pages = nil
 		}
 
 		badPages := store.Counters.BadPages.Load()

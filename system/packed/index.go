@@ -48,6 +48,7 @@ type Flags uint8
 const (
 	Removed Flags = 1 << iota
 	Pinned
+	Extra // an extra copy, which Pinned does not protect
 )
 
 // Origin says where a file comes from, and which cache share is charged for it.

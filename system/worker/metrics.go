@@ -38,6 +38,8 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 		store.WastedBytes.Load)
 	reg.Values("prefetch_unread_bytes", "Prefetched bytes that are cached and have not been read yet.", nil,
 		func(emit metrics.Emit) { emit(float64(store.UnreadBytes.Load())) })
+	reg.Values("extra_bytes", "Space taken by extra copies of blocks that belong on other workers.", nil,
+		func(emit metrics.Emit) { emit(float64(store.ExtraBytes.Load())) })
 	reg.Count("stale_reads_total", "Reads that failed because the file had changed in its under store.",
 		w.fetcher.Counters.StaleReads.Load)
 	reg.Count("admitted_bytes_total", "Bytes of file data that entered the cache.", store.AdmittedBytes.Load)

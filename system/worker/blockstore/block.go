@@ -30,9 +30,10 @@ type file struct {
 	pairs       []*filePair            // backing files, indexed by tier
 	lock        *fileLock              // nil while not held or awaited
 
-	dir     unique.Handle[storeDir] // under which the file was last accessed
-	share   *share
-	charged int64 // bytes, including pages that are about to be stored
+	dir        unique.Handle[storeDir] // under which the file was last accessed
+	share      *share
+	charged    int64 // bytes, including pages that are about to be stored
+	extraBytes int64 // the part of charged that extra copies take
 }
 
 // busyMarker marks a block that one goroutine is writing, moving or reclaiming, and has exclusive
@@ -44,17 +45,19 @@ type busyMarker struct {
 
 // block tracks the cached pages of one block. It is guarded by the index's mu.
 type block struct {
-	index     uint32
-	unread    bool   // prefetched, and not read yet (unread.go)
-	dead      bool   // removed from the index but possibly not yet reclaimed
-	granted   bool   // has been opened for passthrough
-	minute    uint8  // when hotness was last updated
-	hotness   uint16 // measure of recent reads; not tracked on the fastest tier
-	tier      int
-	valid     []uint64 // bitmap of cached pages
-	checksums []uint32 // checksums has chunksPerPage entries for each page, and fewer for a short last page.
-	pages     int      // number of cached pages
-	end       int64    // end is the file offset at which the last cached page ends. Only that page may be short.
+	index        uint32
+	unread       bool   // prefetched, and not read yet (unread.go)
+	dead         bool   // removed from the index but possibly not yet reclaimed
+	granted      bool   // has been opened for passthrough
+	minute       uint8  // when hotness was last updated
+	hotness      uint16 // measure of recent reads; not tracked on the fastest tier
+	extra        bool   // an extra copy (extra.go)
+	staleRecords bool   // extra has changed only in memory
+	tier         int
+	valid        []uint64 // bitmap of cached pages
+	checksums    []uint32 // checksums has chunksPerPage entries for each page, and fewer for a short last page.
+	pages        int      // number of cached pages
+	end          int64    // end is the file offset at which the last cached page ends. Only that page may be short.
 	// writtenEnd is the highest file offset ever written. eraseBlock erases up to this offset.
 	writtenEnd int64
 	used       int64 // bytes reserved on the tier

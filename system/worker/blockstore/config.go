@@ -83,7 +83,8 @@ type Ref struct {
 	Name      string // path in the under store, for error messages, cache shares and idle directories
 	// Prefetched makes a block that Fill creates count as unread.
 	Prefetched bool
-	// Extra makes a block that Fill creates an extra copy, which is kept only for a broadcast.
+	// Extra makes a block that Fill creates an extra copy, if the file is persisted. It overrides
+	// Prefetched.
 	Extra bool
 }
 
@@ -139,4 +140,7 @@ type Counters struct {
 	PrefetchedBytes atomic.Int64 // filled into unread blocks
 	UnreadBytes     atomic.Int64 // the part of those that is cached and still unread
 	WastedBytes     atomic.Int64 // the part that left the cache unread
+
+	ExtraBytes       atomic.Int64 // the space that extra copies take now
+	HandedOverBlocks atomic.Int64 // turned into extra copies by SetExtra
 }

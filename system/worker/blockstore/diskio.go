@@ -592,6 +592,7 @@ func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, recor
 	f, b := x.file, x.block
 	d.index.mu.Lock()
 	pages := b.pageList()
+	extra := b.extra
 	g := f.geometry
 	d.index.mu.Unlock()
 
@@ -620,7 +621,7 @@ func (d *diskIO) copyBlock(ctx context.Context, x blockHandle, target int, recor
 			continue
 		}
 		if err := d.writeRecord(to, g.recordOffset(b.index, page), stored.start, int64(len(data)),
-			&checksums); err != nil {
+			&checksums, extra); err != nil {
 			return err
 		}
 	}
@@ -657,7 +658,7 @@ func (d *diskIO) unretainPair(f *file, tierIndex int) {
 // block. It does not sync: after a crash, a record without its data fails verification and the page
 // is fetched again.
 func (d *diskIO) writePage(
-	ctx context.Context, x blockHandle, g geometry, page int, data []byte, checksums *pageChecksums,
+	ctx context.Context, x blockHandle, g geometry, page int, data []byte, checksums *pageChecksums, extra bool,
 ) error {
 	b, err := d.acquirePair(ctx, x.file, x.block.tier)
 	if err != nil {
@@ -668,7 +669,7 @@ func (d *diskIO) writePage(
 	if err := d.writeData(b, start, data); err != nil {
 		return err
 	}
-	return d.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), checksums)
+	return d.writeRecord(b, g.recordOffset(x.block.index, page), start, int64(len(data)), checksums, extra)
 }
 
 // writeData writes a page to an open data file. It fails if a FUSE mount is using the file for
@@ -690,9 +691,10 @@ func (d *diskIO) writeData(b *filePair, start int64, data []byte) error {
 }
 
 // writeRecord writes the record of the page [start, start+length) at offset at of the meta file.
-func (d *diskIO) writeRecord(b *filePair, at, start, length int64, checksums *pageChecksums) error {
+func (d *diskIO) writeRecord(b *filePair, at, start, length int64, checksums *pageChecksums, extra bool) error {
 	defer d.watch(b.tier).end()
 	r := encodeRecord(b.file.id, start, length, checksums)
+	r[recordFlagsOffset] = recordFlags(extra)
 	if _, err := b.meta.WriteAt(r[:], at); err != nil {
 		return d.diskError(b.tier, err, "write page", d.pairPath(b.tier, b.file.id)+metaSuffix)
 	}

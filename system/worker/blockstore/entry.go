@@ -35,6 +35,7 @@ type entryFlags uint8
 const (
 	entryPinned entryFlags = 1 << iota
 	entryUnread            // see unread.go
+	entryExtra             // see extra.go; it suspends entryPinned
 )
 
 const (
@@ -54,7 +55,8 @@ func packedUsage(length int64) int64 {
 
 func (e *entry) file() dfs.FileVersion { return dfs.FileVersion{Inode: e.inode, Version: e.version} }
 func (e *entry) isPacked() bool        { return e.segment != slots.None }
-func (e *entry) pinned() bool          { return e.flags&entryPinned != 0 }
+func (e *entry) pinned() bool          { return e.flags.class() == classPinned }
+func (e *entry) extra() bool           { return e.flags&entryExtra != 0 }
 func (e *entry) unread() bool          { return e.flags&entryUnread != 0 }
 func (e *entry) length() int64         { return int64(e.lengthHigh)<<16 | int64(e.lengthLow) }
 func (e *entry) used() int64           { return packedUsage(e.length()) }
@@ -83,7 +85,7 @@ func (e *entry) hash() uint64 {
 func mix(x uint64) uint64 { return (x ^ x>>32) * 0x9e3779b97f4a7c15 >> 32 }
 
 func (f entryFlags) class() chargeClass {
-	if f&entryPinned != 0 {
+	if f&(entryPinned|entryExtra) == entryPinned {
 		return classPinned
 	}
 	return classEvictable
@@ -94,10 +96,16 @@ func (f entryFlags) stored() (stored packed.Flags) {
 	if f&entryPinned != 0 {
 		stored |= packed.Pinned
 	}
+	if f&entryExtra != 0 {
+		stored |= packed.Extra
+	}
 	return stored
 }
 
 func loadedFlags(stored packed.Flags) (f entryFlags) {
+	if stored&packed.Extra != 0 {
+		f |= entryExtra
+	}
 	if stored&packed.Pinned != 0 {
 		f |= entryPinned
 	}
@@ -109,7 +117,9 @@ func (r *Ref) entryFlags() (f entryFlags) {
 	if r.Pinned {
 		f |= entryPinned
 	}
-	if r.Prefetched {
+	if r.Extra {
+		f |= entryExtra
+	} else if r.Prefetched {
 		f |= entryUnread
 	}
 	return f

@@ -63,14 +63,23 @@ func (s *Store) fillPage(ctx context.Context, ref *Ref, offset int64, data []byt
 		return true // already cached
 	}
 
+	s.index.mu.Lock()
+	extra := x.block.extra
+	s.index.mu.Unlock()
+
 	checksums := checksumPage(data)
-	err := s.disk.writePage(ctx, x, g, page, data, &checksums)
+	err := s.disk.writePage(ctx, x, g, page, data, &checksums, extra)
 
 	s.index.mu.Lock()
+	if extra != x.block.extra {
+		s.index.markRecordsStale(x.file, x.block)
+	}
+
 	if err != nil || x.block.dead || x.block.has(page) {
 		if !x.block.dead { // Otherwise unlinkBlock has done this.
 			x.file.account(-pageUsage(int64(len(data))))
 		}
+		s.index.accountExtra(x.file, x.block, -pageUsage(int64(len(data))))
 		x.block.used -= pageUsage(int64(len(data)))
 		s.tiers[x.block.tier].Release(pageUsage(int64(len(data))))
 	} else {
@@ -152,11 +161,13 @@ func (s *Store) reserveFill(
 		if reserved {
 			if b == nil {
 				b = s.index.newBlock(f, index, tierIndex)
-				b.unread = ref.Prefetched
+				b.extra = ref.Extra && f.persisted
+				b.unread = ref.Prefetched && !b.extra
 				s.index.linkBlock(f, b)
 			}
 			b.refs++
 			b.used += bytes
+			s.index.accountExtra(f, b, bytes)
 		}
 
 		s.index.releaseFile(f)

@@ -72,7 +72,7 @@ func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 	}
 
 	if p, ok := ix.findPacked(key.File); ok {
-		if key.Index != 0 || p.pinned() || (p.unread() && at < 0) {
+		if key.Index != 0 || p.pinned() || p.extra() || (p.unread() && at < 0) {
 			p.policy().Remove(key)
 		} else {
 			p.policy().Reschedule(key, p.used())
@@ -87,7 +87,7 @@ func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 	}
 
 	switch b := f.blocks.get(key.Index); {
-	case b == nil || b.pages == 0:
+	case b == nil || b.pages == 0 || b.extra:
 	case b.unread && at < 0:
 		f.share.policies[b.tier].Remove(key)
 	default:

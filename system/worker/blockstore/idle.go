@@ -67,6 +67,7 @@ const (
 	readBlocks queueKind = iota
 	unreadBlocks
 	pinnedFiles // only packed ones; they are never idle
+	extraCopies
 	numQueues
 )
 
@@ -89,6 +90,8 @@ func (k directoryKey) queue() queueKind {
 	switch {
 	case k.role == holdsPinnedFiles:
 		return pinnedFiles
+	case k.role == holdsExtraCopies, k.role == holdsUnwantedCopies:
+		return extraCopies
 	case k.unread:
 		return unreadBlocks
 	}
@@ -102,7 +105,16 @@ const (
 	holdsBlocks
 	holdsDirectories
 	holdsPinnedFiles
+	holdsExtraCopies    // the blocks of one file, or all packed files
+	holdsUnwantedCopies // extra copies that were recovered or handed over, until they are read
 )
+
+func recoveredRole(extra bool) directoryRole {
+	if extra {
+		return holdsUnwantedCopies
+	}
+	return holdsRecoveredBlocks
+}
 
 // directory exists as long as a block or a subdirectory refers to it.
 type directory struct {
@@ -286,11 +298,18 @@ func (u *usage) remove(slot slots.Slot) {
 func (u *usage) idle(
 	tierIndex int, kind queueKind, at time.Time, mayEvict func(dfs.BlockID) bool,
 ) (key dfs.BlockID, found bool) {
+	return u.unusedFor(idleAfter, tierIndex, kind, at, mayEvict)
+}
+
+// unusedFor is like idle, with period in place of idleAfter.
+func (u *usage) unusedFor(
+	period time.Duration, tierIndex int, kind queueKind, at time.Time, mayEvict func(dfs.BlockID) bool,
+) (key dfs.BlockID, found bool) {
 	now := at.Sub(u.epoch)
 	queue := u.queues[tierIndex][kind]
 	for range maxIdleSearchSteps {
 		list, ok := queue.Min()
-		if !ok || now-list.usedAt < idleAfter {
+		if !ok || now-list.usedAt < period {
 			break
 		}
 

@@ -186,9 +186,9 @@ func (ix *memIndex) updateLength(f *file, length int64) bool {
 		return false
 	}
 
-	was := b != nil && ix.isComplete(f, b)
+	was := b != nil && ix.isReplica(f, b)
 	f.geometry.length = length
-	if was && !ix.isComplete(f, b) {
+	if was && !ix.isReplica(f, b) {
 		ix.recordChange(dfs.BlockID{File: f.id, Index: index}, false)
 	}
 	return true
@@ -280,7 +280,7 @@ func (ix *memIndex) unlinkBlock(f *file, b *block) {
 	if f.blocks.get(b.index) != b {
 		return
 	}
-	if ix.isComplete(f, b) {
+	if ix.isReplica(f, b) {
 		ix.recordChange(b.id(f), false)
 	}
 
@@ -288,6 +288,7 @@ func (ix *memIndex) unlinkBlock(f *file, b *block) {
 	f.share.policies[b.tier].Remove(b.id(f))
 	f.share.usage.remove(b.slot)
 	ix.entries.Remove(b.slot)
+	ix.accountExtra(f, b, -b.used)
 	f.account(-b.used)
 	ix.counters.UnreadBytes.Add(-b.unreadBytes)
 	f.share.unreadBytes -= b.unreadBytes
@@ -360,7 +361,7 @@ func (ix *memIndex) evictable(key dfs.BlockID) bool {
 		return key.Index == 0 && !p.pinned()
 	}
 	f, ok := ix.files.get(key.File)
-	return ok && !f.pinned && f.droppable(key.Index)
+	return ok && f.droppable(key.Index) && (!f.pinned || f.blocks.get(key.Index).extra)
 }
 
 // droppable is like memIndex.evictable, but ignores pins. The caller must hold mu.
@@ -425,7 +426,7 @@ func (ix *memIndex) installPage(ref *Ref, f *file, b *block, page int, checksums
 	b.set(f.geometry, page, checksums, pageBytes)
 	ix.charge(f, b, pageUsage(pageBytes))
 	ix.counters.AdmittedBytes.Add(pageBytes)
-	f.share.usage.access(b.slot, b.place(ref), true, ix.h.Now())
+	ix.accessBlock(ref, f, b, true)
 	if b.unread {
 		b.unreadBytes += pageBytes
 		f.share.unreadBytes += pageBytes
@@ -433,7 +434,7 @@ func (ix *memIndex) installPage(ref *Ref, f *file, b *block, page int, checksums
 		ix.counters.UnreadBytes.Add(pageBytes)
 	}
 
-	if ix.isComplete(f, b) {
+	if ix.isReplica(f, b) {
 		ix.recordChange(b.id(f), true)
 	}
 }
@@ -444,6 +445,9 @@ func (ix *memIndex) isComplete(f *file, b *block) bool {
 	n := f.geometry.pagesIn(b.index)
 	return n > 0 && b.pages >= n
 }
+
+// isReplica reports whether a block is complete and not an extra copy. The caller must hold mu.
+func (ix *memIndex) isReplica(f *file, b *block) bool { return !b.extra && ix.isComplete(f, b) }
 
 // passthroughTier returns the tier that holds all blocks of a persisted file version. ok is false
 // if there is none. The caller must hold mu.
@@ -480,13 +484,14 @@ func (ix *memIndex) clearPage(f *file, b *block, page int) {
 	if b.dead || !b.has(page) {
 		return
 	}
-	if ix.isComplete(f, b) {
+	if ix.isReplica(f, b) {
 		ix.recordChange(b.id(f), false)
 	}
 
 	start, end := b.span(f.geometry, page)
 	b.clear(f.geometry, page)
 	b.used -= pageUsage(end - start)
+	ix.accountExtra(f, b, -pageUsage(end-start))
 	f.account(-pageUsage(end - start))
 	ix.tiers[b.tier].Release(pageUsage(end - start))
 	ix.charge(f, b, -pageUsage(end-start))
@@ -539,7 +544,7 @@ func (ix *memIndex) forceChange(key dfs.BlockID, added bool) {
 // ignores the filter, so the master learns when to stop tracking them. The caller must hold mu.
 func (ix *memIndex) recordAllBlocks(f *file) {
 	for _, index := range f.indexes() {
-		if ix.isComplete(f, f.blocks.get(index)) {
+		if ix.isReplica(f, f.blocks.get(index)) {
 			ix.forceChange(dfs.BlockID{File: f.id, Index: index}, true)
 		}
 	}

@@ -19,6 +19,8 @@ const (
 	slotBytes    = 512
 	recordsStart = 2 * slotBytes
 	recordBytes  = 4*chunksPerPage + 8
+	// recordFlagsOffset is the position of a byte that can be updated alone: no checksum covers it.
+	recordFlagsOffset = recordBytes - 8
 
 	// diskBlockBytes is the assumed allocation unit of the file system.
 	diskBlockBytes = 4096
@@ -124,6 +126,13 @@ func encodeRecord(id dfs.FileVersion, start, length int64, s *pageChecksums) [re
 	return r
 }
 
+func recordFlags(extra bool) byte {
+	if extra {
+		return 1
+	}
+	return 0
+}
+
 // recordChecksum returns the checksum in the last word of a record.
 func recordChecksum(id dfs.FileVersion, start, length int64, checksums []byte) uint32 {
 	var where [28]byte
@@ -165,7 +174,7 @@ func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageCheck
 // The record of page n, counting block by block, is at recordsStart + n*recordBytes:
 //
 //	0       CRC32C of each chunk, or 0 beyond the end of the page
-//	64      zero
+//	64      flags: 1 extra copy
 //	68      recordChecksum
 type header struct {
 	sequence  uint64

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -150,11 +151,13 @@ func (m *model) step() {
 	f := m.pick()
 	inode := f.ref.File.Inode
 	ctx := context.Background()
-	switch op := m.r.IntN(16); op {
+	switch op := m.r.IntN(19); op {
 	case 0, 1, 2, 3:
 		if f.ref.Persisted {
 			start, end := f.ref.PageSpan(m.r.Int64N(f.ref.Length))
-			m.s.Fill(ctx, f.ref, start, content(inode, start, end-start))
+			r := *f.ref
+			r.Extra = op < 2
+			m.s.Fill(ctx, &r, start, content(inode, start, end-start))
 		}
 	case 4, 5:
 		m.write(f)
@@ -169,6 +172,7 @@ func (m *model) step() {
 			m.fail("pin: %v", err)
 		}
 		if held := m.cachedPages(f); len(held) > 0 {
+			maps.DeleteFunc(held, func(at int64, _ bool) bool { return m.s.IsExtra(blockAt(f.ref, at)) })
 			f.pins = held
 			f.ref.Pinned = true
 		}
@@ -190,6 +194,13 @@ func (m *model) step() {
 		}
 	case 13:
 		_ = m.h.Sleep(ctx, time.Duration(m.r.IntN(1500))*time.Millisecond)
+	case 14, 15, 16:
+		at, _ := f.ref.PageSpan(m.r.Int64N(f.ref.Length))
+		m.s.SetExtra(blockAt(f.ref, at), op == 14)
+		if op == 14 {
+			delete(f.pins, at)
+		}
+		_ = m.h.Sleep(ctx, time.Millisecond) // The evictor saves the change.
 	default:
 		m.check(f)
 	}
@@ -227,6 +238,9 @@ func (m *model) checkAll() {
 	count := 0
 	m.scan(func(id dfs.BlockID) {
 		count++
+		if m.s.IsExtra(id) {
+			m.fail("the extra copy %v is listed", id)
+		}
 		if !m.reported[id] {
 			m.fail("block %v is held and was not reported", id)
 		}
@@ -361,7 +375,7 @@ func (m *model) run(steps int) {
 		}
 	}
 
-	if shares, _ := m.s.Shares(); shares[0].UsedBytes != 0 {
+	if shares, _ := m.s.Shares(); shares[0].UsedBytes|shares[0].PinnedBytes|m.s.Counters.ExtraBytes.Load() != 0 {
 		m.fail("still charged: %v", shares)
 	}
 	if left := files(m.h.fs); len(left) > 0 {
@@ -421,8 +435,9 @@ func TestConcurrentOperations(t *testing.T) {
 			for ctx.Err() == nil {
 				rf := ref(dfs.InodeID(1+r.IntN(4)), 5*modelBlock+77, modelBlock)
 				start, end := rf.PageSpan(r.Int64N(rf.Length))
-				switch r.IntN(12) {
+				switch r.IntN(15) {
 				case 0, 1, 2:
+					rf.Extra = r.IntN(2) == 0
 					s.Fill(bg, rf, start, content(rf.File.Inode, start, end-start))
 				case 3, 4:
 					p := make([]byte, end-start)
@@ -452,6 +467,10 @@ func TestConcurrentOperations(t *testing.T) {
 				case 11:
 					s.ListBlocks(blockstore.Cursor{}, 3)
 					s.TakeChanges()
+				case 12, 13:
+					s.SetExtra(blockAt(rf, start), r.IntN(2) == 0)
+				case 14:
+					s.DropExtra(rf.File)
 				}
 			}
 		})
@@ -480,7 +499,7 @@ func TestConcurrentOperations(t *testing.T) {
 		}
 	}
 
-	if shares, _ := s.Shares(); shares[0].UsedBytes != 0 {
+	if shares, _ := s.Shares(); shares[0].UsedBytes|shares[0].PinnedBytes|s.Counters.ExtraBytes.Load() != 0 {
 		t.Errorf("still charged: %v", shares)
 	}
 	if left := files(fs); len(left) > 0 {

@@ -307,7 +307,7 @@ func (ix *memIndex) packSpec(f *file, b *block) (spec recordSpec, ok bool) {
 		return spec, false
 	}
 
-	ref := Ref{Pinned: f.pinned}
+	ref := Ref{Pinned: f.pinned, Extra: b.extra}
 	return recordSpec{file: f.id, length: b.end, origin: origin{f.dir.Value(), f.share}, flags: ref.entryFlags()}, true
 }
 

@@ -154,10 +154,17 @@ func (ix *memIndex) addPacked(seg *segment, r packed.Record, o origin, flags ent
 	if seg.loading && ix.packed.loading && len(ix.changes.blocks) >= ix.config.MaxChanges/2 {
 		ix.packed.unreported = true
 	} else {
-		ix.recordChange(p.id(), true)
+		ix.recordPacked(&p, true)
 	}
 	if p.unread() {
 		ix.counters.PrefetchedBytes.Add(r.Length)
+	}
+}
+
+// recordPacked calls recordChange, unless the file is an extra copy.
+func (ix *memIndex) recordPacked(p *packedFile, added bool) {
+	if !p.extra() {
+		ix.recordChange(p.id(), added)
 	}
 }
 
@@ -176,7 +183,7 @@ func (ix *memIndex) removePacked(p *packedFile) {
 	if p.unread() {
 		ix.counters.WastedBytes.Add(p.length())
 	}
-	ix.recordChange(p.id(), false)
+	ix.recordPacked(p, false)
 	ix.detach(p)
 	p.share.usage.remove(p.slot)
 	ix.discardRecord(p.seg, p.record())
@@ -210,7 +217,7 @@ func (ix *memIndex) detach(p *packedFile) {
 // offerToPolicy adds a file to its policy if it belongs there. Pinned files do not, because each
 // eviction would pass over millions of them.
 func (ix *memIndex) offerToPolicy(p *packedFile) {
-	if !p.pinned() && (!p.unread() || ix.future.isPlanned(p.id())) {
+	if !p.pinned() && !p.extra() && (!p.unread() || ix.future.isPlanned(p.id())) {
 		p.policy().Add(p.id(), p.used())
 	}
 }
@@ -219,6 +226,10 @@ func (ix *memIndex) accountPacked(p *packedFile, sign int64) {
 	p.share.bytes[p.flags.class()] += sign * p.used()
 	if p.pinned() {
 		ix.packed.tiers[p.seg.tier].pinnedBytes += sign * p.used()
+	}
+	if p.extra() {
+		p.share.extraBytes += sign * p.used()
+		ix.counters.ExtraBytes.Add(sign * p.used())
 	}
 	if p.unread() {
 		p.share.unreadBytes += sign * p.length()
@@ -232,25 +243,33 @@ func (ix *memIndex) trackUsage(p *packedFile) {
 	case p.pinned():
 		u.insertAs(holdsPinnedFiles, p.slot, p.seg.tier)
 	case p.seg.loading:
-		u.insertAs(holdsRecoveredBlocks, p.slot, p.seg.tier)
+		u.insertAs(recoveredRole(p.extra()), p.slot, p.seg.tier)
+	case p.extra():
+		ix.accessPackedExtra(p)
 	default:
 		u.access(p.slot, p.place(), true, ix.h.Now())
 	}
 }
 
+func (ix *memIndex) accessPackedExtra(p *packedFile) {
+	p.share.usage.accessExtra(directoryKey{role: holdsExtraCopies}, p.slot, p.seg.tier, ix.h.Now())
+}
+
 func (ix *memIndex) setPackedPin(p *packedFile, pinned bool) {
-	if p.pinned() == pinned {
+	if (p.flags&entryPinned != 0) == pinned {
 		return
 	}
 
 	ix.detach(p)
 	p.flags ^= entryPinned
 	ix.attach(p)
-	p.share.usage.remove(p.slot)
-	ix.trackUsage(p)
+	if !p.extra() {
+		p.share.usage.remove(p.slot)
+		ix.trackUsage(p)
+	}
 
 	ix.logUpdate(p, false)
-	ix.recordChange(p.id(), true) // The master checks the pin, which may be out of date.
+	ix.recordPacked(p, true) // The master checks the pin, which may be out of date.
 }
 
 // setOrigin moves a file to another directory or share.
@@ -320,6 +339,11 @@ func (ix *memIndex) applyRef(ref *Ref, p *packedFile) {
 // touchPacked records a read of a file.
 func (ix *memIndex) touchPacked(ref *Ref, p *packedFile) {
 	ix.applyRef(ref, p)
+	if p.extra() {
+		ix.accessPackedExtra(p)
+		return
+	}
+
 	first := p.unread()
 	if first {
 		ix.accountPacked(p, -1)

@@ -164,6 +164,7 @@ type recoveredPage struct {
 	page      int
 	bytes     int64
 	checksums pageChecksums
+	extra     bool
 }
 
 // readRecords returns the valid page records of a meta file. It ignores records beyond the length
@@ -188,6 +189,8 @@ func (s *Store) readRecords(meta diskFile, h header) (pages []recoveredPage, err
 			p := recoveredPage{block: uint32(number / int64(perBlock)), page: int(number % int64(perBlock))}
 			start, end := h.geometry.span(p.block, p.page)
 			p.bytes = end - start
+			p.extra = buffer[i*recordBytes+recordFlagsOffset] == recordFlags(true)
+
 			var whole bool
 			p.checksums, whole = parseRecord(h.id, start, p.bytes, buffer[i*recordBytes:(i+1)*recordBytes])
 			if whole {
@@ -224,7 +227,9 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 	}
 
 	f.geometry.length = max(f.geometry.length, h.geometry.length)
-	f.persisted = f.persisted && h.persisted
+	if !h.persisted {
+		s.index.setUnpersisted(f)
+	}
 	f.account(0)
 	s.index.considerPacking(f)
 
@@ -239,7 +244,8 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 		if b == nil {
 			b = s.index.newBlock(f, p.block, tierIndex)
 			s.index.linkBlock(f, b)
-			f.share.usage.insertAs(holdsRecoveredBlocks, b.slot, tierIndex)
+			b.extra = p.extra && f.persisted
+			f.share.usage.insertAs(recoveredRole(b.extra), b.slot, tierIndex)
 			s.Counters.RecoveredBlocks.Add(1)
 		}
 
@@ -247,7 +253,8 @@ func (s *Store) addRecovered(tierIndex int, h header, pages []recoveredPage) (ke
 		b.used += pageUsage(p.bytes)
 		f.account(pageUsage(p.bytes))
 		s.tiers[tierIndex].ForceReserve(pageUsage(p.bytes))
-		f.share.policies[tierIndex].Add(b.id(f), pageUsage(p.bytes))
+		s.index.accountExtra(f, b, pageUsage(p.bytes))
+		s.index.charge(f, b, pageUsage(p.bytes))
 		kept = true
 	}
 	return kept, duplicates

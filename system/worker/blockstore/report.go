@@ -9,7 +9,7 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
-// CachedFile is the entry for one file version in a block report.
+// CachedFile is the entry for one file version in a block report. It omits extra copies.
 type CachedFile struct {
 	File        dfs.FileVersion
 	Blocks      []uint32 // indexes of complete blocks, ascending; empty if the entry only reports Pinned
@@ -99,7 +99,7 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 	s.index.files.ascend(from.File, func(f *file) bool {
 		var indexes []uint32
 		for _, index := range f.indexes() {
-			if (f.id == from.File && index < from.Index) || !s.index.isComplete(f, f.blocks.get(index)) {
+			if (f.id == from.File && index < from.Index) || !s.index.isReplica(f, f.blocks.get(index)) {
 				continue
 			}
 			if count == limit {
@@ -127,7 +127,7 @@ func (s *Store) ListBlocks(from Cursor, limit int) (batch []CachedFile, next Cur
 func (ix *memIndex) listPacked(batch []CachedFile, slot slots.Slot, limit int) ([]CachedFile, Cursor, bool) {
 	for ; slot <= ix.entries.Last(); slot++ {
 		e := ix.entries.At(slot)
-		if !e.isPacked() {
+		if !e.isPacked() || e.extra() {
 			continue
 		}
 		if limit == 0 {
@@ -140,8 +140,8 @@ func (ix *memIndex) listPacked(batch []CachedFile, slot slots.Slot, limit int) (
 }
 
 // ListPartial returns entries without blocks for the files that ListBlocks may omit: those that
-// have a partly cached block, or no block yet. It visits up to limit files starting at from, and
-// reports whether more follow.
+// have a partly cached block, an extra copy, or no block yet. It visits up to limit files starting
+// at from, and reports whether more follow.
 func (s *Store) ListPartial(from dfs.FileVersion, limit int) (batch []CachedFile, next dfs.FileVersion, more bool) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
@@ -153,7 +153,7 @@ func (s *Store) ListPartial(from dfs.FileVersion, limit int) (batch []CachedFile
 		}
 		limit--
 
-		isPartial := func(index uint32) bool { return !s.index.isComplete(f, f.blocks.get(index)) }
+		isPartial := func(index uint32) bool { return !s.index.isReplica(f, f.blocks.get(index)) }
 		if f.blocks.empty() || slices.ContainsFunc(f.indexes(), isPartial) {
 			batch = append(batch, CachedFile{File: f.id, Pinned: f.pinned})
 		}

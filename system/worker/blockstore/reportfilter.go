@@ -27,7 +27,9 @@ func (s *Store) Report(inode dfs.InodeID) {
 		s.index.recordAllBlocks(f)
 	}
 	for _, p := range s.index.packedVersions(inode, 0) {
-		s.index.forceChange(p.id(), true)
+		if !p.extra() {
+			s.index.forceChange(p.id(), true)
+		}
 	}
 }
 
@@ -38,11 +40,11 @@ func (s *Store) CachedBlocks(id dfs.FileVersion) CachedFile {
 	defer s.index.mu.Unlock()
 
 	held := s.index.describe(id)
-	if _, ok := s.index.findPacked(id); ok {
+	if p, ok := s.index.findPacked(id); ok && !p.extra() {
 		held.Blocks = []uint32{0}
 	} else if f, ok := s.index.files.get(id); ok {
 		for _, index := range f.indexes() {
-			if s.index.isComplete(f, f.blocks.get(index)) {
+			if s.index.isReplica(f, f.blocks.get(index)) {
 				held.Blocks = append(held.Blocks, index)
 			}
 		}

@@ -68,6 +68,7 @@ type share struct {
 
 	bytes               [numClasses]int64
 	unreadBytes         int64
+	extraBytes          int64 // a part of the evictable bytes
 	speculativeBytes    int64 // of the speculative fetches in flight
 	hitBytes, missBytes int64
 }
@@ -90,7 +91,7 @@ type shareSet struct {
 	cursor       dfs.FileVersion
 	packedCursor slots.Slot
 	generation   uint64 // counts the calls of startReassigning
-	// staleHeaders lists the files whose directory or share has changed only in memory.
+	// staleHeaders lists the files whose directory, share or extra copies have changed only in memory.
 	staleHeaders []*file
 }
 
@@ -223,7 +224,7 @@ func (ix *memIndex) shareOf(ref *Ref) *share {
 // account adds bytes, which may be negative, to what f's share is charged. It must also be called
 // when f's flags have changed. The caller must hold mu.
 func (f *file) account(bytes int64) {
-	f.share.bytes[f.class] -= f.charged
+	f.chargeShare(-1)
 	switch {
 	case !f.persisted:
 		f.class = classUnpersisted
@@ -234,7 +235,14 @@ func (f *file) account(bytes int64) {
 	}
 
 	f.charged += bytes
-	f.share.bytes[f.class] += f.charged
+	f.chargeShare(1)
+}
+
+// chargeShare adds f to the totals of its share, or subtracts it if sign is -1.
+func (f *file) chargeShare(sign int64) {
+	f.share.bytes[f.class] += sign * (f.charged - f.extraBytes)
+	f.share.bytes[classEvictable] += sign * f.extraBytes
+	f.share.extraBytes += sign * f.extraBytes
 }
 
 // refund undoes spaceManager.admit for pages that never became visible.
@@ -269,9 +277,9 @@ func (ix *memIndex) assign(f *file, to *share) {
 		return
 	}
 
-	from.bytes[f.class] -= f.charged
-	to.bytes[f.class] += f.charged
+	f.chargeShare(-1)
 	f.share = to
+	f.chargeShare(1)
 	ix.markHeaderStale(f)
 
 	for _, index := range f.indexes() {
@@ -283,7 +291,7 @@ func (ix *memIndex) assign(f *file, to *share) {
 		old := from.policies[b.tier]
 		before := old.Len()
 		old.Remove(b.id(f))
-		if old.Len() < before { // Unread and moving blocks may be in no policy.
+		if old.Len() < before { // Unread, extra and moving blocks may be in no policy.
 			to.policies[b.tier].Add(b.id(f), b.used)
 		}
 	}
@@ -370,6 +378,9 @@ func (m *spaceManager) rewriteStaleHeaders() {
 
 	for _, pair := range pairs {
 		_ = m.disk.rewriteHeader(m.ctx, pair) // After a restart, the file's next read corrects its share.
+	}
+	for _, f := range batch {
+		m.rewriteStaleRecords(f)
 	}
 }
 

@@ -36,7 +36,7 @@
 //   - Unpersisted data is synced before Commit returns. Persisted data and cache fills are not
 //     synced, because they can be fetched again.
 //   - A block that is pinned, unpersisted, being read or being written is not evicted, except
-//     that cache shares bound pins (shares.go).
+//     that cache shares bound pins (shares.go). Pins do not apply to extra copies (extra.go).
 //   - Only the owner of a block's busy marker modifies the block.
 //   - A page is verified, moved and reported with the length it was stored with. A reference with a
 //     wrong file length causes a miss, never a checksum failure.
@@ -299,8 +299,9 @@ func (s *Store) UnevictableBytes() []int64 {
 			visited++
 			if f.pinned || !f.persisted {
 				for _, index := range f.indexes() {
-					b := f.blocks.get(index)
-					bytes[b.tier] += b.used
+					if b := f.blocks.get(index); !b.extra {
+						bytes[b.tier] += b.used
+					}
 					visited++
 				}
 			}

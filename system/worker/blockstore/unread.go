@@ -93,7 +93,10 @@ func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 				donors = append(donors, own)
 			}
 
-			key, ok := m.index.idleVictim(donors, tierIndex, true)
+			key, ok := m.index.unusedExtra(donors, tierIndex, demandPeriod)
+			if !ok {
+				key, ok = m.index.idleVictim(donors, tierIndex, true)
+			}
 			if !ok {
 				m.index.mu.Unlock()
 				break
@@ -111,7 +114,7 @@ func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 }
 
 // MarkRead records a short-circuit read of the block at offset. Unless the file is packed, it does
-// nothing if the block has been read before.
+// nothing if the block is ordinary and has been read before.
 func (s *Store) MarkRead(ref *Ref, offset int64) {
 	s.markRead(ref, offset, true)
 	s.disk.flushSegments()
@@ -136,7 +139,7 @@ func (s *Store) markRead(ref *Ref, offset int64, shortCircuit bool) {
 
 	index, _ := ref.geometry().locate(offset)
 	if f, ok := s.index.files.get(ref.File); ok {
-		if b := f.blocks.get(index); b != nil && b.unread {
+		if b := f.blocks.get(index); b != nil && (b.unread || b.extra) {
 			s.index.touch(ref, f, b)
 		}
 	}
@@ -148,18 +151,16 @@ func (ix *memIndex) touch(ref *Ref, f *file, b *block) {
 	key := b.id(f)
 	first := b.unread
 	if first {
-		ix.counters.UnreadBytes.Add(-b.unreadBytes)
-		f.share.unreadBytes -= b.unreadBytes
-		b.unread = false
-		b.unreadBytes = 0
+		ix.clearUnread(f, b)
 	}
 
 	if b.pages == 0 {
 		return
 	}
 
-	f.share.usage.access(b.slot, b.place(ref), first, ix.h.Now())
+	ix.accessBlock(ref, f, b, first)
 	switch {
+	case b.extra:
 	case !first || ix.future.isPlanned(key):
 		f.share.policies[b.tier].Touch(key)
 	case f.busy[b.index] == nil: // A busy block is added when its move ends.
@@ -167,11 +168,18 @@ func (ix *memIndex) touch(ref *Ref, f *file, b *block) {
 	}
 }
 
+func (ix *memIndex) clearUnread(f *file, b *block) {
+	ix.counters.UnreadBytes.Add(-b.unreadBytes)
+	f.share.unreadBytes -= b.unreadBytes
+	b.unread = false
+	b.unreadBytes = 0
+}
+
 // charge adds bytes, which may be negative, to a block's size in its tier's policy. The caller must
 // hold mu.
 func (ix *memIndex) charge(f *file, b *block, bytes int64) {
 	key := b.id(f)
-	if !b.unread || ix.future.isPlanned(key) {
+	if !b.extra && (!b.unread || ix.future.isPlanned(key)) {
 		f.share.policies[b.tier].Add(key, bytes)
 	}
 }

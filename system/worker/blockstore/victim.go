@@ -60,13 +60,19 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 // victim removes the next block to evict from a tier's policies and returns it, if any. It
 // considers the given shares in order, and prefers:
 //
-//  1. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
-//  2. blocks that a plan has finished with
-//  3. the choice of the policy, and then unread blocks
+//  1. extra copies that are not in demand, or take too much space
+//  2. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
+//  3. blocks that a plan has finished with
+//  4. the choice of the policy
+//  5. unread blocks, and then extra copies in demand
 //
-// Unless the need is urgent, it spares unread blocks and, while there is a plan, all blocks of the
-// third kind: the plan will soon have finished with more blocks. The caller must hold mu.
+// Unless the need is urgent, it spares the fifth kind and, while there is a plan, the fourth: the
+// plan will soon have finished with more blocks. The caller must hold mu.
 func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.BlockID, bool) {
+	if key, ok := ix.surplusExtra(shares, tierIndex); ok {
+		return key, true
+	}
+
 	planning := len(ix.future.planned) > 0
 	if key, ok := ix.idleVictim(shares, tierIndex, ix.idleFirst || planning); ok {
 		return key, true
@@ -93,6 +99,9 @@ func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.Blo
 			continue
 		}
 		if key, ok := sh.usage.first(tierIndex, unreadBlocks, ix.evictable); ok {
+			return key, true
+		}
+		if key, ok := ix.oldestExtra(sh, tierIndex); ok {
 			return key, true
 		}
 	}

@@ -340,8 +340,9 @@ func (w *Writer) Commit(ctx context.Context, persisted bool) ([]uint32, error) {
 	s.index.mu.Lock()
 	length := max(w.file.geometry.length, w.next)
 	w.file.geometry.length = length
-	w.file.persisted = w.file.persisted && persisted
-	w.file.account(0)
+	if !persisted {
+		s.index.setUnpersisted(w.file)
+	}
 	s.index.mu.Unlock()
 
 	if w.filled > 0 && w.next < length {

@@ -1,0 +1,161 @@
+package blockstore_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/eviction"
+)
+
+func blockAt(r *blockstore.Ref, offset int64) dfs.BlockID {
+	return dfs.BlockID{File: r.File, Index: uint32(offset / r.BlockSize)}
+}
+
+// extraRig is a store in virtual time, whose watermarks are at 76 and 102 blocks.
+type extraRig struct {
+	*testing.T
+	h      *hosttest.Virtual
+	s      *blockstore.Store
+	config blockstore.Config
+	inodes dfs.InodeID
+}
+
+const extraBlock = 4096
+
+func runExtraRig(t *testing.T, name, policy string, test func(*extraRig)) {
+	t.Run(name, func(t *testing.T) {
+		r := &extraRig{T: t, h: hosttest.NewVirtual(1), config: tiers(1)}
+		r.config.Policy = policy
+		must(t, r.h.Run(func() {
+			r.restart()
+			test(r)
+			r.s.Close()
+		}))
+	})
+}
+
+func (r *extraRig) sleep(d time.Duration) { must(r.T, r.h.Sleep(r.Context(), d)) }
+
+func (r *extraRig) restart() {
+	if r.s != nil {
+		r.sleep(time.Millisecond)
+		r.s.Close()
+	}
+	var err error
+	r.s, err = blockstore.Open(r.Context(), r.h, r.config)
+	must(r.T, err)
+}
+
+// add caches a new file. Extra copies are of pinned files, which must make no difference.
+func (r *extraRig) add(length int64, extra bool) *blockstore.Ref {
+	r.inodes++
+	f := ref(r.inodes, length, extraBlock)
+	f.Name = "team/file"
+	f.Extra, f.Pinned = extra, extra
+	for at := int64(0); at < length; at += extraBlock {
+		if !r.s.Fill(r.Context(), f, at, content(r.inodes, at, min(extraBlock, length-at))) {
+			r.Errorf("the fill of %v at %d was refused", f.File, at)
+		}
+		r.sleep(time.Millisecond)
+	}
+	return f
+}
+
+func (r *extraRig) wantBlocks(what string, f *blockstore.Ref, least, most int) {
+	r.Helper()
+	n := 0
+	for at := int64(0); at < f.Length; at += extraBlock {
+		n += btoi(r.s.Has(f, at))
+	}
+	if n < least || n > most {
+		r.Errorf("%s: %d blocks are cached, want %d to %d", what, n, least, most)
+	}
+}
+
+// TestExtraCopiesFollowDemand checks that extra copies enter a full cache, stay while any block of
+// their file is read, and go first afterwards.
+func TestExtraCopiesFollowDemand(t *testing.T) {
+	for _, policy := range eviction.Names() {
+		runExtraRig(t, policy, policy, func(r *extraRig) {
+			r.add(200*extraBlock, false)
+			model, small := r.add(40*extraBlock, true), r.add(100, true)
+			r.add(100*extraBlock, false)
+			r.wantBlocks("a packed file in demand", small, 1, 1)
+
+			for range 3 {
+				r.sleep(20 * time.Second)
+				r.s.MarkRead(model, 0)
+				r.add(40*extraBlock, false)
+			}
+			r.wantBlocks("in demand", model, 40, 40)
+			r.wantBlocks("a packed file after demand", small, 0, 0)
+
+			r.sleep(31 * time.Second)
+			if _, ok := r.s.AdmitSpeculative(ref(99, 20*extraBlock, extraBlock), 19*extraBlock); !ok {
+				r.Error("no space for a prefetch")
+			}
+			r.wantBlocks("after a prefetch", model, 30, 30)
+			r.add(70*extraBlock, false)
+			r.wantBlocks("after demand", model, 0, 0)
+		})
+	}
+}
+
+// TestExtraCopiesTakeHalf checks that a flood of extra copies displaces the oldest of them, in the
+// whole cache and in a share of 38 blocks.
+func TestExtraCopiesTakeHalf(t *testing.T) {
+	for limit, kept := range map[float64]int{0: 25, 0.5: 18} {
+		runExtraRig(t, fmt.Sprint(limit), "lru", func(r *extraRig) {
+			if limit > 0 {
+				r.s.SetShares(&proto.ShareTable{Version: 1, Entries: []*proto.ShareTable_Entry{
+					{Id: 7, Max: limit, Roots: []*proto.ShareTable_Root{{UfsPath: "team"}}},
+				}})
+			}
+
+			own, old := r.add(100*extraBlock, false), r.add(10*extraBlock, true)
+			r.sleep(time.Second)
+			r.add(300*extraBlock, true)
+			r.sleep(time.Second)
+			r.wantBlocks("the newest copy", r.add(10*extraBlock, true), 10, 10)
+			r.wantBlocks("the oldest copy", old, 0, 0)
+			r.wantBlocks("ordinary data", own, kept, 2*kept)
+		})
+	}
+}
+
+// TestSetExtra checks that only an ordinary copy is a pinned replica, also after a restart.
+func TestSetExtra(t *testing.T) {
+	for name, length := range map[string]int64{"packed": 100, "block": extraBlock} {
+		runExtraRig(t, name, "epoch", func(r *extraRig) {
+			f := r.add(length, true)
+			for _, extra := range []bool{true, false, true} {
+				r.s.SetExtra(blockAt(f, 0), extra)
+				for range 2 {
+					shares, _ := r.s.Shares()
+					got := [...]bool{
+						r.s.IsExtra(blockAt(f, 0)), len(r.s.CachedBlocks(f.File).Blocks) == 0,
+						shares[0].PinnedBytes == 0, r.s.UnevictableBytes()[0] == 0,
+					}
+					if got != [...]bool{extra, extra, extra, extra} {
+						r.Errorf("extra, unlisted, unpinned and evictable are %v, want all %v", got, extra)
+					}
+					r.restart()
+				}
+			}
+
+			r.s.SetExtra(blockAt(f, 0), false)
+			r.s.DropExtra(f.File)
+			r.add(150*extraBlock, false)
+			r.wantBlocks("pinned", f, 1, 1)
+
+			r.s.SetExtra(blockAt(f, 0), true)
+			r.add(30*extraBlock, false)
+			r.wantBlocks("handed over", f, 0, 0)
+		})
+	}
+}
