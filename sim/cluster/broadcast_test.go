@@ -1,0 +1,307 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/sim/store"
+	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/workloads/content"
+)
+
+const (
+	modelContent content.ID = 7
+	linkBytes               = 125e6 // per second
+)
+
+// audience is a cluster in which many clients read one file.
+type audience struct {
+	*testCluster
+	nodes   []*world.Node
+	clients []*client.Client
+	path    string
+	size    int64
+	// read reads the open file as the i-th client. By default, it verifies all of it.
+	read func(ctx context.Context, i int, f *client.File) error
+}
+
+// newAudience returns a cluster with as many clients as workers, either on the workers' machines
+// or on their own.
+func newAudience(t *testing.T, cfg Config, colocated bool) *audience {
+	if cfg.Hardware.NICBytes == 0 {
+		cfg.Hardware.NICBytes = linkBytes
+	}
+	cfg.Store.Latency[store.Open] = store.Latency{Median: 20 * time.Millisecond, P99: 20 * time.Millisecond}
+
+	a := &audience{testCluster: newTestCluster(t, 1, cfg)}
+	a.read = func(_ context.Context, _ int, f *client.File) error { return verifyModel(f, 0, a.size) }
+	for i, n := range a.c.Workers {
+		if !colocated {
+			n = a.w.NewNode(fmt.Sprint("reader", i), a.c.NodeConfig(i))
+		}
+
+		c, err := a.c.Client(n)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a.nodes, a.clients = append(a.nodes, n), append(a.clients, c)
+	}
+
+	a.advance(15 * time.Second)
+	return a
+}
+
+// verifyModel reads a range in pieces of the size that a kernel uses, and checks its bytes.
+func verifyModel(f *client.File, offset, end int64) error {
+	buffer := make([]byte, min(256<<10, end-offset))
+	for offset < end {
+		n, err := f.ReadAt(buffer[:min(int64(len(buffer)), end-offset)], offset)
+		if err != nil && (err != io.EOF || n == 0) {
+			return err
+		}
+		if modelContent.FirstMismatch(buffer[:n], offset) >= 0 {
+			return fmt.Errorf("wrong bytes at %d", offset)
+		}
+		offset += int64(n)
+	}
+	return nil
+}
+
+// publish puts a new file into the store, which the following loads read.
+func (a *audience) publish(size int64) {
+	name := fmt.Sprint("model-", int64(a.w.Sched.Elapsed()))
+	a.path, a.size = "/"+name, size
+	if err := a.c.Store.Put(name, modelContent, size); err != nil {
+		a.t.Fatal(err)
+	}
+
+	a.step("stat", func(ctx context.Context) error {
+		_, err := a.client.Stat(ctx, a.path, client.WithSyncInterval(0))
+		return err
+	})
+}
+
+// loadResult describes a load. Amounts of data are in copies of the file.
+type loadResult struct {
+	times            []time.Duration // by client; 0 for one that has crashed
+	slowest          time.Duration
+	store, fromPeers float64
+	busiestPeer      float64 // the most that one worker has sent to others
+	peerFailures     int64
+}
+
+// load has the first n clients read the file. It calls meanwhile, unless that is nil, once they have
+// started.
+func (a *audience) load(n int, meanwhile func()) loadResult {
+	a.t.Helper()
+	began, before := a.w.Sched.Elapsed(), a.c.Store.Counts().ReadBytes
+	r := loadResult{times: make([]time.Duration, n)}
+	for i, node := range a.nodes[:n] {
+		node.Go("load", func() {
+			f, err := a.clients[i].Open(context.Background(), a.path)
+			if err == nil {
+				err = a.read(context.Background(), i, f)
+				_ = f.Close()
+			}
+			if err != nil {
+				a.t.Errorf("client %d: %v", i, err)
+			}
+			r.times[i] = a.w.Sched.Elapsed() - began
+		})
+	}
+	if meanwhile != nil {
+		meanwhile()
+	}
+
+	for i, node := range a.nodes[:n] {
+		for r.times[i] == 0 && node.Alive() {
+			if a.w.Sched.Elapsed() > began+5*time.Minute {
+				a.t.Fatalf("client %d does not finish", i)
+			}
+			a.advance(100 * time.Millisecond)
+		}
+	}
+
+	a.advance(time.Second)
+	r.slowest = slices.Max(r.times)
+	r.store = float64(a.c.Store.Counts().ReadBytes-before) / float64(a.size)
+	for i := range a.c.Workers {
+		if w := a.c.Worker(i); w != nil {
+			r.fromPeers += float64(w.Peers().ReceivedBytes.Swap(0)) / float64(a.size)
+			r.busiestPeer = max(r.busiestPeer, float64(w.Served().PeerBytes.Swap(0))/float64(a.size))
+			r.peerFailures += w.Peers().Failures.Swap(0)
+		}
+	}
+
+	a.t.Logf("%d clients: %v; copies: %.2f from the store, %.2f from peers, at most %.2f from one; %d failures",
+		n, r.slowest, r.store, r.fromPeers, r.busiestPeer, r.peerFailures)
+	return r
+}
+
+// alone returns the time in which one client reads a cold file, and publishes another such file.
+func (a *audience) alone(size int64) time.Duration {
+	a.publish(size)
+	took := a.load(1, nil).slowest
+	a.publish(size)
+	return took
+}
+
+// senders returns the workers that have sent data to peers, as the root or as relays.
+func (a *audience) senders(root bool) (indexes []int) {
+	for i := range a.c.Workers {
+		w := a.c.Worker(i)
+		if w.Served().PeerBytes.Load() > 0 && root == (w.Peers().ReceivedBytes.Load() == 0) {
+			indexes = append(indexes, i)
+		}
+	}
+	if len(indexes) == 0 {
+		a.t.Fatal("no broadcast is in progress")
+	}
+	return indexes
+}
+
+// TestBroadcast checks that the time and the traffic of a load hardly depend on the number of clients.
+func TestBroadcast(t *testing.T) {
+	for name, tc := range map[string]struct {
+		cfg       Config
+		colocated bool
+		size      int64
+		slowdown  float64
+	}{
+		"chain":       {Config{Workers: 8}, true, 64 << 20, 1.5},
+		"many blocks": {Config{Workers: 8}, true, 136 << 20, 2},
+		"tree":        {Config{Workers: 40, Racks: 6}, true, 24 << 20, 3},
+		"slow links":  {Config{Workers: 20, Hardware: Hardware{NICBytes: 1e6}}, true, 16 << 20, 3.5},
+		"own nodes":   {Config{Workers: 20, Racks: 3}, false, 24 << 20, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newAudience(t, tc.cfg, tc.colocated)
+			one := a.alone(tc.size)
+			r := a.load(tc.cfg.Workers, nil)
+			if r.slowest.Seconds() > tc.slowdown*one.Seconds() || r.store != 1 || r.busiestPeer > 2.2 {
+				t.Errorf("want at most %v times %v, 1 copy from the store, and about 2 from a worker", tc.slowdown, one)
+			}
+
+			if again := a.load(tc.cfg.Workers, nil); again.store+again.fromPeers > 0 {
+				t.Error("the first load has left incomplete copies")
+			}
+		})
+	}
+}
+
+// TestBroadcastSurvivesFaults breaks the root or a relay in the middle of a load. The clients on all
+// other machines must finish soon, and the store must not be overrun.
+func TestBroadcastSurvivesFaults(t *testing.T) {
+	pause := func(a *audience, n *world.Node) {
+		n.Pause()
+		a.advance(12 * time.Second)
+		n.Resume()
+	}
+	crash := func(_ *audience, n *world.Node) { n.Crash() }
+
+	for name, tc := range map[string]struct {
+		root, ownNodes bool
+		fault          func(*audience, *world.Node)
+		within         time.Duration
+	}{
+		"dead relay":        {fault: crash, within: 2 * time.Second},
+		"dead remote relay": {fault: crash, ownNodes: true, within: 2 * time.Second},
+		"hung relay":        {fault: pause, within: 2 * time.Second},
+		"slow relay":        {fault: func(_ *audience, n *world.Node) { n.SetNICRate(1e6) }, within: 2 * time.Second},
+		"dead root":         {root: true, fault: crash, within: 2 * time.Second},
+		"hung root":         {root: true, fault: pause, within: 11 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a := newAudience(t, Config{Workers: 12}, !tc.ownNodes)
+			a.publish(24 << 20)
+
+			var victim int
+			r := a.load(12, func() {
+				a.advance(150 * time.Millisecond)
+				victim = a.senders(tc.root)[0]
+				tc.fault(a, a.c.Workers[victim])
+			})
+
+			if !tc.ownNodes {
+				r.times[victim] = 0
+			}
+			if slices.Max(r.times) > tc.within || r.store > 2 || (!tc.root && r.store > 1) {
+				t.Errorf("the clients took %v, want at most %v and one copy for each root", r.times, tc.within)
+			}
+		})
+	}
+}
+
+// TestWorkersBehindFirewalls checks that reads work if workers cannot reach each other, and that the
+// workers report it.
+func TestWorkersBehindFirewalls(t *testing.T) {
+	a := newAudience(t, Config{Workers: 4}, false)
+	for _, from := range a.c.Workers {
+		for _, to := range a.c.Workers {
+			if from != to {
+				a.w.Net.Cut(from.Name(), to.Name())
+			}
+		}
+	}
+
+	for range 6 {
+		a.publish(8 << 20)
+		a.load(4, nil)
+		a.advance(45 * time.Second)
+	}
+
+	var problems []string
+	for i := range a.c.Workers {
+		problems = append(problems, a.c.Worker(i).Problems()...)
+	}
+	if !strings.Contains(strings.Join(problems, "\n"), "let the workers reach each other") {
+		t.Errorf("the problems are %q", problems)
+	}
+}
+
+// TestShuffledRecordsKeepOneCopy has all clients read different records of the same blocks.
+func TestShuffledRecordsKeepOneCopy(t *testing.T) {
+	const clients, records, recordBytes = 8, 512, 64 << 10
+	a := newAudience(t, Config{Workers: clients}, true)
+	a.publish(records * recordBytes)
+
+	for range 3 {
+		order := a.n.Rand().Perm(records)
+		a.read = func(_ context.Context, i int, f *client.File) (err error) {
+			for ; i < records && err == nil; i += clients {
+				offset := int64(order[i]) * recordBytes
+				err = verifyModel(f, offset, offset+recordBytes)
+			}
+			return err
+		}
+
+		if a.load(clients, nil).fromPeers > 0 {
+			t.Error("an epoch has made extra copies")
+		}
+		a.advance(10 * time.Second)
+	}
+}
+
+// TestHotSmallFile checks that a small file spreads if, and only if, it is read at a high rate.
+func TestHotSmallFile(t *testing.T) {
+	for reads, wantCopies := range map[int]float64{10: 0, 400: 5} {
+		a := newAudience(t, Config{Workers: 6}, true)
+		a.publish(16 << 10)
+		a.read = func(ctx context.Context, i int, _ *client.File) (err error) {
+			for k := 0; k < reads && err == nil; k++ {
+				_, err = a.clients[i].ReadFile(ctx, a.path)
+			}
+			return err
+		}
+
+		if r := a.load(6, nil); r.fromPeers != wantCopies || r.store != 1 {
+			t.Errorf("%d reads each: want %v extra copies", reads, wantCopies)
+		}
+	}
+}
