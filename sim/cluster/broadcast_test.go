@@ -53,6 +53,10 @@ func newAudience(t *testing.T, cfg Config, colocated bool) *audience {
 		a.nodes, a.clients = append(a.nodes, n), append(a.clients, c)
 	}
 
+	for _, n := range a.c.Masters { // Metadata is not scaled down with the file.
+		n.SetNICRate(1.25e9)
+	}
+
 	a.advance(15 * time.Second)
 	return a
 }

@@ -3,8 +3,9 @@
 // response of the leader.
 //
 // The list grows with the cluster, so the cost of sending it to all workers grows with the square.
-// Only a small cluster downloads it at each change. In a large one, a worker waits until it needs
-// the list.
+// Only a small cluster downloads it at each change. In a large one, the downloads are spread over
+// time, unless a worker needs the list. They cannot all wait for that, because a broadcast needs the
+// list on every worker at once.
 package membership
 
 import (
@@ -27,6 +28,9 @@ const (
 	// refreshWait is how long after the start of a download callers wait for it. It is also the
 	// pause after a failure.
 	refreshWait = time.Second
+	// firstRingWait is how much longer Ring waits if there is no old list. A root without a list
+	// must serve all readers of a hot block by itself.
+	firstRingWait = 5 * time.Second
 	// spreadPerEntry paces the downloads that are not urgent. They take 45 s with 3,000 workers.
 	spreadPerEntry = 5 * time.Microsecond
 )
@@ -96,7 +100,7 @@ func (m *Members) record(s *proto.MembersSummary) bool {
 
 	m.summary = s
 	m.stale = m.differs()
-	return m.stale && s.Workers <= eagerWorkers
+	return m.stale && (s.Workers <= eagerWorkers || !m.h.Now().Before(m.due))
 }
 
 // differs reports whether the history does not match the summary. The caller must hold mu.
@@ -178,6 +182,20 @@ func (m *Members) History(ctx context.Context) (history *placement.History, curr
 // Ring returns the placement, or nil if the worker has none. If the leader has announced another,
 // Ring waits for it for up to a second. It returns the old one at once while downloads fail.
 func (m *Members) Ring(ctx context.Context) *placement.Ring {
+	if history, _ := m.History(ctx); history != nil {
+		return history.Ring
+	}
+
+	m.mu.Lock()
+	loading, failed := m.loading, m.failed
+	m.mu.Unlock()
+
+	if loading != nil && !failed {
+		ctx, cancel := m.h.WithTimeout(ctx, firstRingWait)
+		defer cancel()
+		_ = loading.Wait(ctx) // The history shows the outcome.
+	}
+
 	if history, _ := m.History(ctx); history != nil {
 		return history.Ring
 	}

@@ -52,6 +52,12 @@ func (r *reader) setAncestors(ancestors []string) {
 	r.ref.Extra = len(ancestors) > 0
 }
 
+// actsAsRoot reports whether the caller relies on this worker to keep the data. An extra copy is then
+// no longer extra, as after the failure of the former root.
+func (r *reader) actsAsRoot() bool {
+	return r.q.Role != AsRelay && len(r.ancestors) == 0 && !r.q.CachedOnly && r.q.ReadType != dfs.ReadNoCache
+}
+
 // run serves the range page by page. It checks the context for each page, because cache hits never
 // block and would otherwise continue after the client has disconnected.
 func (r *reader) run() error {
@@ -99,6 +105,10 @@ func (r *reader) fromStore() (hit bool, err error) {
 
 	if err != nil || !hit {
 		return false, err
+	}
+
+	if r.actsAsRoot() {
+		r.f.c.Store.SetExtra(r.ref.BlockAt(start), false)
 	}
 
 	r.f.RecordHit(r.ref, r.q.ReadType, start, end-r.next)
