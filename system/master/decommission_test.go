@@ -32,7 +32,10 @@ func (r *rig) runHeartbeats(workers ...*drainingWorker) *proto.DecommissioningWo
 	r.t.Helper()
 	for range 20 {
 		for _, w := range workers {
-			r.heartbeat(&proto.HeartbeatRequest{Worker: w.id, Lease: w.lease, WritesStopped: w.closed})
+			r.heartbeat(&proto.HeartbeatRequest{
+				Worker: w.id, Lease: w.lease, WritesStopped: w.closed, Handover: &proto.Handover{Done: true},
+				Standing: r.m.workers.Summary(dfs.WorkerID(w.id), r.h.Now()).GetStanding(),
+			})
 		}
 		r.sleep(500 * time.Millisecond)
 	}

@@ -33,7 +33,7 @@ func (w *Worker) execute(c *proto.WorkerCommand) error {
 	inode := dfs.InodeID(c.Inode)
 	switch c.Action {
 	case proto.WorkerCommand_FREE:
-		w.store.Free(inode, c.Version)
+		w.free(inode, c.Version)
 	case proto.WorkerCommand_DROP:
 		w.store.DropReplicas(dfs.FileVersion{Inode: inode, Version: c.Version}, c.Blocks)
 	case proto.WorkerCommand_PIN:
@@ -68,7 +68,7 @@ func (s dataService) FreeFiles(_ context.Context, q *proto.FreeFilesRequest) (*p
 	}
 
 	for _, f := range q.Files {
-		s.w.store.Free(dfs.InodeID(f.Inode), f.Version)
+		s.w.free(dfs.InodeID(f.Inode), f.Version)
 	}
 	return &proto.FreeFilesResponse{}, nil
 }

@@ -56,6 +56,7 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	reg.Count("lost_pages_total", "Corrupt pages that had not been persisted.", store.LostPages.Load)
 
 	w.registerShareMetrics(reg)
+	w.registerHandoverMetrics(reg)
 
 	gate := w.data.Gate
 	reg.Value("admission_waiting", "Requests that wait for admission.",
@@ -122,4 +123,14 @@ func (s dataService) GetDiagnostics(_ context.Context, q *proto.GetDiagnosticsRe
 		return nil, rpc.ToStatus(dfs.Errorf(dfs.UnsupportedFeature, "get diagnostics", "", "this worker keeps none"))
 	}
 	return s.w.c.Diagnostics(q), nil
+}
+
+func (w *Worker) registerHandoverMetrics(reg *metrics.Registry) {
+	c := &w.sender.Counters
+	reg.Count("handover_moved_blocks_total", "Cached blocks handed over to the workers that now serve them.",
+		c.Moved.Load)
+	reg.Count("handover_skipped_blocks_total", "Blocks not handed over, because the other worker was full or failed.",
+		c.Skipped.Load)
+	reg.Value("handover_remaining_blocks", "Blocks that the running handover has yet to examine or move.",
+		func() float64 { return float64(max(c.Remaining.Load(), 0)) })
 }

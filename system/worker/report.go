@@ -219,7 +219,7 @@ func (w *Worker) exchange(
 		w.data.SetDecommissioning(response.Decommissioning)
 		w.store.SetShares(response.Shares)
 		w.setFilter(response.Filter)
-		w.members.Observe(response.Members)
+		w.observeMembers(response.Members, response.Decommissioning)
 		w.enqueueCommands(ctx, response.Commands)
 	}
 	return response, err
@@ -255,6 +255,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	request.FilterVersion = w.filter.Load().GetVersion()
 	request.Standing = w.members.Standing().Proto()
 	request.Empty = w.store.Loaded() && w.fetcher.InFlight() == 0 && w.store.NumBlocks() == 0
+	request.Handover = w.sender.Progress()
 	request.Problems = w.Problems()
 	request.Shares, request.SharesVersion = w.store.Shares()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
@@ -281,7 +282,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	w.data.SetDecommissioning(response.Decommissioning)
 	w.store.SetShares(response.Shares)
 	w.setFilter(response.Filter)
-	w.members.Observe(response.Members)
+	w.observeMembers(response.Members, response.Decommissioning)
 	w.recordPosition(response.Position)
 	if w.c.Security.Peer != nil {
 		w.authority.observe(w.ctx, response)

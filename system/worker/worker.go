@@ -47,6 +47,7 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/broadcast"
 	"github.com/forebay/forebay/system/worker/internal/dataserver"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+	"github.com/forebay/forebay/system/worker/internal/handover"
 	"github.com/forebay/forebay/system/worker/internal/membership"
 	"github.com/forebay/forebay/system/worker/internal/missratio"
 	"github.com/forebay/forebay/system/worker/internal/peers"
@@ -157,6 +158,8 @@ type Worker struct {
 	mounts    *mountCache
 	masters   *masterClient
 	members   *membership.Members
+	sender    *handover.Sender
+	receiver  *handover.Receiver
 	authority *authority
 	persist   *persister
 
@@ -200,7 +203,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 	w.ctx, w.cancel = h.WithCancel(context.Background())
 	w.masters = newMasterClient(h, c.Masters, c.Pin)
-	w.members = membership.New(h, w.id, w.masters.members)
+	w.members = membership.New(h, w.id, w.loadStanding(), w.masters.members)
 	w.authority = &authority{h: h, masters: w.masters, fetching: host.NewMutex(h)}
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
 	w.peers = peers.New(h, peers.Config{
@@ -211,6 +214,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	})
 
 	c.Fetch.Peers = w.peers
+	c.Fetch.Holders = w.holders
 	c.Fetch.Store = w.store
 	c.Fetch.Mount = w.mounts.get
 	c.Fetch.Logger = w.log
@@ -219,6 +223,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.Root = w.root
 	c.Data.Store = w.store
 	c.Data.Fetcher = w.fetcher
+	c.Data.PeerAddress = w.members.PeerAddress
 	c.Data.Mount = w.mounts.get
 	c.Data.Logger = w.log
 
@@ -235,6 +240,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.MissRatio = w.missRatio
 	w.data = dataserver.New(h, c.Data)
 	w.persist = newPersister(w)
+	w.setUpHandover()
 	return w, nil
 }
 
@@ -280,7 +286,7 @@ func (w *Worker) Start() {
 		name string
 		run  func()
 	}{{"heartbeat", w.reportLoop}, {"commands", w.commandLoop}, {"mounts", w.mountLoop},
-		{"probe-tiers", w.probeLoop}} {
+		{"probe-tiers", w.probeLoop}, {"handover", w.handoverLoop}} {
 		_ = w.group.Go(w.ctx, loop.name, func() error { loop.run(); return nil })
 	}
 }

@@ -37,6 +37,13 @@ func TestDecommissionCommand(t *testing.T) {
 		},
 			&pb.DecommissionRequest{Workers: []string{"a:1"}}, exitOK, "w1 at a:1: decommissioned\n",
 			`a:1: no room\x1b` + "\na:1: 1 files are still being written\n"},
+		{"w1 -w", [][]*pb.DecommissioningWorker{
+			nil, one(&pb.DecommissioningWorker{Handover: &pb.Handover{RemainingBlocks: 7}}),
+			one(&pb.DecommissioningWorker{Ready: true, Handover: &pb.Handover{SkippedBlocks: 2}}),
+		},
+			&pb.DecommissionRequest{Workers: []string{"w1"}}, exitOK,
+			"w1 at a:1: decommissioned\n  2 cached blocks were not moved: the other workers are full or failing\n",
+			"a:1: 7 cached blocks have to be handed over\n"},
 		{"w1 -w", [][]*pb.DecommissioningWorker{full, nil},
 			&pb.DecommissionRequest{Workers: []string{"w1"}}, exitWrongState,
 			"", "was canceled"},

@@ -15,6 +15,7 @@ import (
 // Limits for caching a file.
 const (
 	cachedAtOnce = 8               // concurrent blocks per file
+	maxSources   = 3               // holders from which a worker may copy a block
 	cacheBase    = 2 * time.Minute // base timeout for one block
 	// cacheBytesPerSecond is the slowest expected fetch rate. The time to fetch the data at this
 	// rate is added to cacheBase.
@@ -58,14 +59,15 @@ func (c *Client) Cache(
 }
 
 // cacheBlocks caches count blocks concurrently, starting at block first. It requests their current
-// locations only to skip blocks that are already cached, so stale locations are harmless.
+// locations only to skip or copy blocks that are already cached, so stale locations are harmless.
 func (t *content) cacheBlocks(ctx context.Context, first, count uint32, replicas int) (int64, error) {
 	holders := map[uint32][]dfs.WorkerID{}
 	s := t.status
 	mayBeCached := !s.Located || s.CachedBytes > 0
 
-	// For a small file, asking its worker to fetch it is cheaper than a lookup.
-	worthSkipping := t.throttle != nil || s.Length > maxBatchedPrefetchBytes
+	// For a small file, asking its worker to fetch it is cheaper than a lookup, unless the
+	// file has replicas to copy from.
+	worthSkipping := t.throttle != nil || s.Length > maxBatchedPrefetchBytes || s.ReplicationMin > 1
 	if (mayBeCached && worthSkipping) || s.Persist != dfs.Persisted {
 		known, err := t.c.Locate(ctx, &pb.LocateBlocks{Path: string(s.Path), First: first, Count: count})
 		if err != nil {
@@ -138,11 +140,18 @@ func (t *content) cacheBlock(
 			"%d replicas are wanted, but there are %d live workers: start more", replicas, len(ranked))
 	}
 
+	var sources []string
+	for _, w := range live.RankOnly(t.block(index), holders) {
+		if len(sources) < maxSources && !workers.suspected(w.Address) {
+			sources = append(sources, string(w.ID))
+		}
+	}
+
 	for _, w := range ranked[:replicas] {
 		if slices.Contains(holders, w.ID) {
 			continue
 		}
-		n, err := t.prefetchBlock(ctx, w, index)
+		n, err := t.prefetchBlock(ctx, w, index, sources)
 		fetched += n
 		if err != nil {
 			return fetched, err
@@ -151,12 +160,15 @@ func (t *content) cacheBlock(
 	return fetched, nil
 }
 
-// prefetchBlock makes one worker cache one block, in pieces if there is a throttle.
-func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (fetched int64, err error) {
+// prefetchBlock makes one worker cache one block, in pieces if there is a throttle. sources are the
+// IDs of workers that have it.
+func (t *content) prefetchBlock(
+	ctx context.Context, w *Worker, index uint32, sources []string,
+) (fetched int64, err error) {
 	offset := int64(index) * t.status.BlockSize
 	end := min(offset+t.status.BlockSize, t.status.Length)
 	if t.throttle == nil {
-		return t.prefetchRange(ctx, w, offset, end-offset)
+		return t.prefetchRange(ctx, w, offset, end-offset, sources)
 	}
 
 	for ; offset < end && err == nil; offset += PacedBytes {
@@ -167,7 +179,7 @@ func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (f
 		}
 
 		var n int64
-		n, err = t.prefetchRange(ctx, w, offset, length)
+		n, err = t.prefetchRange(ctx, w, offset, length, sources)
 		if err == nil {
 			spent(n)
 		}
@@ -178,14 +190,14 @@ func (t *content) prefetchBlock(ctx context.Context, w *Worker, index uint32) (f
 
 // prefetchRange makes one worker cache part of a block. Small ranges are batched. If the worker is
 // unreachable, it is marked as recently failed, so that a retry uses another worker.
-func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length int64) (int64, error) {
+func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length int64, sources []string) (int64, error) {
 	core := t.c.core
 	stub, err := t.c.DataClient(w.Address)
 	if err != nil {
 		return 0, err
 	}
 
-	request := &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length}
+	request := &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length, Holders: sources}
 	fetched, err := int64(0), errRetryUnbatched
 	if length <= maxBatchedPrefetchBytes {
 		var result *pb.PrefetchResult

@@ -26,7 +26,8 @@ const (
 //
 // A worker is ready to stop once a complete scan has found nothing to copy. The scan must have
 // begun after the worker stopped accepting writes, and no worker may have registered or been lost
-// since. A decommissioning worker keeps its blocks and serves reads until it is stopped.
+// since. The worker must also have offered its persisted blocks to the others, which it does by
+// itself. A decommissioning worker keeps its blocks and serves reads until it is stopped.
 type Decommissioner struct {
 	systemJob
 	round *drainRound // used only by Scan
@@ -191,7 +192,7 @@ func (d *Decommissioner) finishRound(r *drainRound) {
 	idle := true
 	for id, f := range r.found {
 		idle = idle && f.ready
-		if f.ready {
+		if f.ready && d.blocks.Workers.Handover(id).GetDone() {
 			d.Log.Info("decommissioned worker can be stopped", "worker", id)
 		}
 	}
@@ -231,8 +232,9 @@ func (d *Decommissioner) Status(all []*proto.DecommissioningWorker) []*proto.Dec
 	out := make([]*proto.DecommissioningWorker, len(all))
 	for i, w := range all {
 		out[i] = &proto.DecommissioningWorker{Id: w.Id, Address: w.Address, Since: w.Since}
+		out[i].Handover = d.blocks.Workers.Handover(dfs.WorkerID(w.Id))
 		if f := d.found[dfs.WorkerID(w.Id)]; f != nil && d.generation == generation {
-			out[i].Ready = f.ready
+			out[i].Ready = f.ready && out[i].Handover.GetDone()
 			out[i].Files = f.files
 			out[i].Writing = f.writing
 		}

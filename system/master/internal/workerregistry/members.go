@@ -47,7 +47,10 @@ func (r *Registry) admit(w *worker, reported *proto.Standing, now time.Time) {
 		w.settle(old.standing)
 		r.resized(w, Capacity(old.info), now)
 	}
-	if old == nil || !old.live || wiped || w.standing.Joined == 0 {
+
+	// A decommissioning worker takes no blocks from the others.
+	joins := (old == nil || !old.live || wiped) && !r.decommissioning[dfs.WorkerID(w.info.Id)]
+	if joins || w.standing.Joined == 0 {
 		w.standing.Joined = r.members.stamp(now)
 	}
 	if w.standing.Settled == 0 {
@@ -84,7 +87,9 @@ func (r *Registry) recordProgress(w *worker, req *proto.HeartbeatRequest) {
 	if req.Empty {
 		w.settle(placement.Standing{Settled: r.members.changed})
 	}
-	if r.decommissioning[dfs.WorkerID(req.Worker)] {
+
+	// A report with an older stamp is about a decommissioning that was canceled.
+	if r.decommissioning[dfs.WorkerID(req.Worker)] && req.Standing.GetJoined() == w.standing.Joined {
 		w.handover = req.Handover
 	}
 }

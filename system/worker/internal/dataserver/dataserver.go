@@ -36,6 +36,8 @@ type Config struct {
 	Store   *blockstore.Store
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
+	// PeerAddress, if not nil, returns the address of another live worker, and otherwise "".
+	PeerAddress func(context.Context, dfs.WorkerID) string
 	// Root finds the hot blocks. By default, the server knows no relays for them.
 	Root *broadcast.Root
 	// FDServer passes file descriptors to local clients that lack permission to open the store's

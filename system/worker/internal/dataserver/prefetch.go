@@ -61,7 +61,28 @@ func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason pr
 	case reason == proto.PrefetchReason_PREFETCH_SPECULATIVE:
 		return s.prefetchSpeculatively(ctx, r, ref)
 	}
-	return s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
+
+	copied := s.copyFromHolders(ctx, r)
+	fetched, err := s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
+	return copied + fetched, err
+}
+
+// maxNamedHolders limits the workers that a client can have asked for one range.
+const maxNamedHolders = 3
+
+// copyFromHolders caches what it can of a range from the workers that the client has named.
+func (s *Server) copyFromHolders(ctx context.Context, r *proto.PrefetchRange) (copied int64) {
+	if s.c.PeerAddress == nil {
+		return 0
+	}
+
+	for _, id := range r.Holders[:min(len(r.Holders), maxNamedHolders)] {
+		if address := s.c.PeerAddress(ctx, dfs.WorkerID(id)); address != "" {
+			n, _ := s.c.Fetcher.PrefetchFrom(ctx, r.File, r.Offset, r.Length, address) // Other sources follow.
+			copied += n
+		}
+	}
+	return copied
 }
 
 // prefetchSpeculatively fetches a range if the store has free or idle space for its missing pages.

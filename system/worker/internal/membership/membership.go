@@ -57,9 +57,12 @@ type Members struct {
 	failed   bool               // the last download failed
 }
 
-// New returns the view of the worker self, which the caller must close.
-func New(h host.Host, self dfs.WorkerID, download func(context.Context) (*proto.Members, error)) *Members {
-	m := &Members{h: h, self: self, download: download, group: host.NewGroup(h, 0), stale: true}
+// New returns the view of the worker self, which the caller must close. standing is from the
+// worker's last run, or zero.
+func New(
+	h host.Host, self dfs.WorkerID, standing placement.Standing, download func(context.Context) (*proto.Members, error),
+) *Members {
+	m := &Members{h: h, self: self, standing: standing, download: download, group: host.NewGroup(h, 0), stale: true}
 	m.ctx, m.cancel = h.WithCancel(context.Background())
 	return m
 }
@@ -94,8 +97,7 @@ func (m *Members) record(s *proto.MembersSummary) bool {
 	}
 
 	if m.summary == nil || (s.Version != m.summary.Version && !m.h.Now().Before(m.due)) {
-		spread := int64(s.Workers) * int64(s.Workers) * int64(spreadPerEntry)
-		m.due = m.h.Now().Add(time.Duration(m.h.Rand().Int64N(spread + 1)))
+		m.due = m.h.Now().Add(m.jitter(s.Workers))
 	}
 
 	m.summary = s
@@ -203,11 +205,12 @@ func (m *Members) Ring(ctx context.Context) *placement.Ring {
 }
 
 // Holders returns the addresses of the peers that may have a block, the likeliest first. It returns
-// none on the block's root once the other workers have settled.
-func (m *Members) Holders(ctx context.Context, b dfs.BlockID) (addresses []string) {
+// none on the block's root once the other workers have settled. misplaced is true if another worker
+// is the root.
+func (m *Members) Holders(ctx context.Context, b dfs.BlockID) (addresses []string, misplaced bool) {
 	history, settled := m.historyForMiss(ctx)
 	if history == nil {
-		return nil
+		return nil, false
 	}
 
 	// A worker is asked for a block of another root if it is to hold a replica, if the root has
@@ -225,7 +228,7 @@ func (m *Members) Holders(ctx context.Context, b dfs.BlockID) (addresses []strin
 			addresses = append(addresses, w.Address)
 		}
 	}
-	return addresses
+	return addresses, roots > 0
 }
 
 // historyForMiss returns the history, and the stamp up to which all workers have settled. An
@@ -253,4 +256,42 @@ func (m *Members) Standing() placement.Standing {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.standing
+}
+
+// Unsettled reports whether this worker may have blocks to hand over.
+func (m *Members) Unsettled() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.standing.Settled < m.summary.GetChanged()
+}
+
+// Settle records that this worker has handed over its blocks for the history with the given stamp,
+// in which it has the given capacity.
+func (m *Members) Settle(stamp, capacityBytes int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if stamp > m.standing.Settled {
+		m.standing.Settled = stamp
+		m.standing.CapacityBytes = capacityBytes
+	}
+}
+
+// Jitter returns how long to delay a call of History that all workers are about to make.
+func (m *Members) Jitter() time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.jitter(m.summary.GetWorkers())
+}
+
+func (m *Members) jitter(workers int32) time.Duration {
+	return time.Duration(m.h.Rand().Int64N(int64(workers)*int64(workers)+1)) * spreadPerEntry
+}
+
+// PeerAddress returns the address of another live worker, and otherwise "".
+func (m *Members) PeerAddress(ctx context.Context, id dfs.WorkerID) string {
+	history, _ := m.historyForMiss(ctx)
+	if history == nil || id == m.self || history.Member(id) == nil {
+		return ""
+	}
+	return history.Member(id).Address
 }

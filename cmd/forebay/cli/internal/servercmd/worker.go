@@ -47,6 +47,9 @@ type decommissionInfo struct {
 	Writing int64     `json:"writing"` // incomplete files with blocks on the worker
 	Job     uint64    `json:"job,omitempty"`
 	Problem string    `json:"problem,omitempty"`
+
+	RemainingBlocks int64 `json:"remainingBlocks,omitempty"` // cached blocks still to be handed over
+	SkippedBlocks   int64 `json:"skippedBlocks,omitempty"`   // cached blocks that no worker has taken
 }
 
 // DescribeWorker combines a worker's registry entry with its decommissioning state, which is nil
@@ -65,6 +68,8 @@ func DescribeWorker(w *admin.Worker, decommission *pb.DecommissioningWorker) wor
 	info.Decommission = &decommissionInfo{
 		Since: time.Unix(0, decommission.Since).UTC(), CanStop: decommission.Ready, Files: decommission.Files,
 		Writing: decommission.Writing, Job: decommission.Job, Problem: decommission.Problem,
+		RemainingBlocks: decommission.Handover.GetRemainingBlocks(),
+		SkippedBlocks:   decommission.Handover.GetSkippedBlocks(),
 	}
 
 	switch {
@@ -90,6 +95,8 @@ func (l *decommissionInfo) WaitsFor() string {
 		return fmt.Sprintf("%d files have to be copied", l.Files)
 	case l.Writing > 0:
 		return fmt.Sprintf("%d files are still being written", l.Writing)
+	case l.RemainingBlocks > 0:
+		return fmt.Sprintf("%d cached blocks have to be handed over", l.RemainingBlocks)
 	}
 	return ""
 }
@@ -164,8 +171,8 @@ yet in the under store is copied to other workers; nothing is deleted. 'forebay 
 when a worker is decommissioned and can be stopped. A worker stays decommissioned, even across
 restarts, until you use --cancel.
 
-Cached copies of files that are in the under store are not moved. Other workers fetch those files
-on the next read, or earlier with 'forebay job submit load'.`,
+Cached copies of files that are in the under store are handed over too, as far as the other workers
+have free or idle space.`,
 		Example: "  forebay worker decommission 10.0.0.7:29999 --watch && ssh 10.0.0.7 systemctl disable --now " +
 			"forebay-worker\n" +
 			"  forebay worker decommission --cancel 10.0.0.7:29999",
@@ -206,6 +213,9 @@ on the next read, or earlier with 'forebay job submit load'.`,
 				"id": w.Id, "address": w.Address, "state": info.State, "decommission": info.Decommission,
 			}, func(out io.Writer) {
 				fmt.Fprintf(out, "%s at %s: %s\n", console.Escape(w.Id), console.Escape(w.Address), info.State)
+				if n := info.Decommission.SkippedBlocks; n > 0 {
+					fmt.Fprintf(out, "  %d cached blocks were not moved: the other workers are full or failing\n", n)
+				}
 			}); err != nil {
 				return err
 			}
