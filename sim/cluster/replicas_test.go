@@ -121,3 +121,45 @@ func TestUnpersistedReplicasAreKept(t *testing.T) {
 	b.advance(5 * time.Second)
 	b.wantReplicas("after", "/f", 1)
 }
+
+// blocksOnWorkers counts the blocks in the workers' stores, independently of the master's block
+// map.
+func (b *testCluster) blocksOnWorkers() (n int) {
+	for i := range b.c.Workers {
+		n += b.c.Worker(i).Store().NumBlocks()
+	}
+	return n
+}
+
+func (b *testCluster) wantContent(p dfs.Path, want []byte) {
+	b.t.Helper()
+	b.step("read", func(ctx context.Context) error {
+		got, err := b.client.ReadFile(ctx, string(p))
+		if err == nil && !bytes.Equal(got, want) {
+			return fmt.Errorf("%s has %d bytes that differ from the %d written", p, len(got), len(want))
+		}
+		return err
+	})
+}
+
+// TestExcessReplicasAfterWorkerReturns checks that replicas created while a worker was unreachable
+// are dropped when it returns, even though no client accesses the file.
+func TestExcessReplicasAfterWorkerReturns(t *testing.T) {
+	b := newTestCluster(t, 6, Config{Masters: 1, Workers: 3, Jobs: true})
+	b.step("write", func(ctx context.Context) error {
+		return b.client.WriteFile(ctx, "/f", large(), inBlocks, client.WithReplication(2, 2))
+	})
+	b.advance(30 * time.Second)
+	b.c.Workers[0].Pause()
+	b.advance(90 * time.Second)
+	if b.blocksOnWorkers() <= 12 {
+		t.Fatal("no blocks were re-replicated")
+	}
+
+	b.c.Workers[0].Resume()
+	b.advance(time.Minute)
+	if b.blocksOnWorkers() != 12 {
+		t.Errorf("workers have %d blocks, want two replicas of each of six", b.blocksOnWorkers())
+	}
+	b.wantReplicas("in the end", "/f", 2)
+}

@@ -17,7 +17,6 @@ jobs:
   - {at: 25s, kind: copy, path: /shared, target: /copy, delete: true}
   - {at: 70s, kind: move, path: /copy, target: /moved, verify: true}
   - {at: 100s, kind: persist, path: /own}
-  - {at: 110s, kind: balance, path: /shared}
   - {at: 120s, kind: check, path: /shared, data: true}
   - {at: 140s, kind: free, path: /shared/0000}
 replicas: 2

@@ -29,7 +29,6 @@ const (
 	Free          = "free"
 	Persist       = "persist"
 	Replicate     = "replicate"
-	Balance       = "balance"
 	Copy          = "copy"
 	Move          = "move"
 	Consistency   = "check"
@@ -53,7 +52,6 @@ var Kinds = []Kind{
 	{Name: Free, Short: "drop cached copies of persisted files"},
 	{Name: Persist, Short: "write unpersisted files to the under store"},
 	{Name: Replicate, Short: "bring files up to their minimum number of replicas"},
-	{Name: Balance, Short: "move cached blocks to the workers where readers look for them first"},
 	{Name: Copy, Short: "copy a tree, also between under stores, skipping unchanged files", HasTarget: true,
 		Directories: true},
 	{Name: Move, Short: "move a tree, also between under stores", HasTarget: true, Directories: true,

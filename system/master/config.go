@@ -48,7 +48,7 @@ type Config struct {
 
 	WorkerLostAfter time.Duration // 0 means DefaultWorkerLostAfter
 	SessionTimeout  time.Duration // 0 means DefaultSessionTimeout
-	// SafeStart is how long a new leader waits for block reports before it repairs or balances
+	// SafeStart is how long a new leader waits for block reports before it repairs
 	// replicas. Zero means DefaultSafeStart; the leader then also waits WorkerLostAfter before it
 	// declares any block lost.
 	SafeStart  time.Duration
@@ -62,7 +62,7 @@ type Config struct {
 const (
 	DefaultWorkerLostAfter = 30 * time.Second
 	DefaultSessionTimeout  = 10 * time.Minute
-	DefaultSafeStart       = 10 * time.Second // how long a new leader waits before it repairs or balances replicas
+	DefaultSafeStart       = 10 * time.Second // how long a new leader waits before it repairs replicas
 )
 
 // withDefaults fills in the zero fields of cfg. Package config has validated the others.

@@ -141,8 +141,6 @@ func TestLeaderOnlyRequests(t *testing.T) {
 	for call, err := range map[string]error{
 		"ReadIndex": failure(r.m.ReadIndex(testContext(t), nil)),
 		"Upgrade":   failure(r.m.Upgrade(testContext(t), &proto.UpgradeRequest{LatestVersions: ready})),
-		"DropMisplaced": failure(
-			r.jobs().DropMisplaced(testContext(t), &proto.DropMisplacedRequest{Identity: r.identity(), Path: "/f"})),
 		"PersistStatus": failure(
 			r.jobs().PersistStatus(testContext(t), &proto.PersistStatusRequest{Identity: r.identity(), Path: "/"})),
 	} {

@@ -6,50 +6,10 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
-	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/master/internal/replication"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
-
-// DropMisplaced implements proto.JobsServer. It drops the replicas of a file's blocks that are not
-// on the workers that the placement prefers. A replica is dropped only after the preferred workers
-// have reported the block to the leader. A frequently read file keeps its extra replicas.
-// DropMisplaced returns Unavailable while workers are registering.
-func (s *jobsServer) DropMisplaced(
-	ctx context.Context, r *proto.DropMisplacedRequest,
-) (*proto.DropMisplacedResponse, error) {
-	const op = "balance"
-	l, slot, err := s.admit(ctx, op, r.GetIdentity())
-	if err != nil {
-		return nil, err
-	}
-	defer slot.Release()
-
-	p, err := dfs.ParsePath(r.Path)
-	if err == nil {
-		err = l.ReadIndex.Wait(ctx)
-	}
-	if err != nil {
-		return nil, rpc.ToStatus(err)
-	}
-
-	n, _, err := l.Authorize(l.RequestFor(r.Identity), namespace.PermRead|namespace.PermWrite, op, p)
-	switch {
-	case err != nil:
-		return nil, rpc.ToStatus(err)
-	case n.IsDir() || n.Persist != dfs.Persisted: // Only persisted data may be dropped.
-		return &proto.DropMisplacedResponse{Settled: true}, nil
-	case l.blocks.Starting():
-		return nil, rpc.ToStatus(
-			dfs.Errorf(dfs.Unavailable, op, r.Path, "workers are still registering with the leader: retry"))
-	}
-
-	res, err := replication.DropMisplaced(ctx, l.blocks, n,
-		job.CapReplicas(max(r.Replicas, n.ReplicationMin, 1), n.ReplicationMax))
-	return res, rpc.ToStatus(err)
-}
 
 // maxListedJobs is the maximum page size of List.
 const maxListedJobs = 1000

@@ -79,20 +79,6 @@ func (c *ringCache) get(version uint64, encoded []byte) (*Ring, error) {
 	return &made.Ring, nil
 }
 
-// FirstFor returns the n workers that readers try first for block b, given an encoded pb.Placement
-// and its version.
-func FirstFor(version uint64, placement []byte, b dfs.BlockID, n int) ([]dfs.WorkerID, error) {
-	r, err := rings.get(version, placement)
-	if err != nil {
-		return nil, err
-	}
-	var ids []dfs.WorkerID
-	for _, w := range r.Rank(b, n) {
-		ids = append(ids, w.ID)
-	}
-	return ids, nil
-}
-
 // InOrderFor returns workers in the order in which readers try them for block b. It omits workers
 // that are not in the placement.
 func InOrderFor(version uint64, placement []byte, b dfs.BlockID, workers []dfs.WorkerID) ([]dfs.WorkerID, error) {

@@ -229,7 +229,7 @@ func (x ControlJobRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlJobRequest_Action.Descriptor instead.
 func (ControlJobRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{28, 0}
+	return file_jobs_proto_rawDescGZIP(), []int{26, 0}
 }
 
 type ListStoredSnapshotsRequest struct {
@@ -773,128 +773,6 @@ func (x *PendingFile) GetFailures() int32 {
 	return 0
 }
 
-type DropMisplacedRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Identity *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
-	Path     string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	// The desired number of replicas per block. It is clamped to the file's own minimum and maximum.
-	Replicas      int32 `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DropMisplacedRequest) Reset() {
-	*x = DropMisplacedRequest{}
-	mi := &file_jobs_proto_msgTypes[8]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DropMisplacedRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DropMisplacedRequest) ProtoMessage() {}
-
-func (x *DropMisplacedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[8]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DropMisplacedRequest.ProtoReflect.Descriptor instead.
-func (*DropMisplacedRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{8}
-}
-
-func (x *DropMisplacedRequest) GetIdentity() *Identity {
-	if x != nil {
-		return x.Identity
-	}
-	return nil
-}
-
-func (x *DropMisplacedRequest) GetPath() string {
-	if x != nil {
-		return x.Path
-	}
-	return ""
-}
-
-func (x *DropMisplacedRequest) GetReplicas() int32 {
-	if x != nil {
-		return x.Replicas
-	}
-	return 0
-}
-
-type DropMisplacedResponse struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Settled bool                   `protobuf:"varint,1,opt,name=settled,proto3" json:"settled,omitempty"` // no misplaced replica remains
-	// The indexes of the first few blocks that are missing from one of their preferred workers.
-	Missing       []uint32 `protobuf:"varint,2,rep,packed,name=missing,proto3" json:"missing,omitempty"`
-	Replicas      int32    `protobuf:"varint,3,opt,name=replicas,proto3" json:"replicas,omitempty"` // the replica count that was applied
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *DropMisplacedResponse) Reset() {
-	*x = DropMisplacedResponse{}
-	mi := &file_jobs_proto_msgTypes[9]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *DropMisplacedResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*DropMisplacedResponse) ProtoMessage() {}
-
-func (x *DropMisplacedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[9]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use DropMisplacedResponse.ProtoReflect.Descriptor instead.
-func (*DropMisplacedResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{9}
-}
-
-func (x *DropMisplacedResponse) GetSettled() bool {
-	if x != nil {
-		return x.Settled
-	}
-	return false
-}
-
-func (x *DropMisplacedResponse) GetMissing() []uint32 {
-	if x != nil {
-		return x.Missing
-	}
-	return nil
-}
-
-func (x *DropMisplacedResponse) GetReplicas() int32 {
-	if x != nil {
-		return x.Replicas
-	}
-	return 0
-}
-
 // DecommissioningWorker is a worker that is being drained.
 type DecommissioningWorker struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -914,7 +792,7 @@ type DecommissioningWorker struct {
 
 func (x *DecommissioningWorker) Reset() {
 	*x = DecommissioningWorker{}
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -926,7 +804,7 @@ func (x *DecommissioningWorker) String() string {
 func (*DecommissioningWorker) ProtoMessage() {}
 
 func (x *DecommissioningWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[10]
+	mi := &file_jobs_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -939,7 +817,7 @@ func (x *DecommissioningWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissioningWorker.ProtoReflect.Descriptor instead.
 func (*DecommissioningWorker) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{10}
+	return file_jobs_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DecommissioningWorker) GetId() string {
@@ -1015,7 +893,7 @@ type DecommissioningWorkers struct {
 
 func (x *DecommissioningWorkers) Reset() {
 	*x = DecommissioningWorkers{}
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1027,7 +905,7 @@ func (x *DecommissioningWorkers) String() string {
 func (*DecommissioningWorkers) ProtoMessage() {}
 
 func (x *DecommissioningWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[11]
+	mi := &file_jobs_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1040,7 +918,7 @@ func (x *DecommissioningWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissioningWorkers.ProtoReflect.Descriptor instead.
 func (*DecommissioningWorkers) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{11}
+	return file_jobs_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *DecommissioningWorkers) GetWorkers() []*DecommissioningWorker {
@@ -1061,7 +939,7 @@ type DecommissionRequest struct {
 
 func (x *DecommissionRequest) Reset() {
 	*x = DecommissionRequest{}
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1073,7 +951,7 @@ func (x *DecommissionRequest) String() string {
 func (*DecommissionRequest) ProtoMessage() {}
 
 func (x *DecommissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[12]
+	mi := &file_jobs_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1086,7 +964,7 @@ func (x *DecommissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionRequest.ProtoReflect.Descriptor instead.
 func (*DecommissionRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{12}
+	return file_jobs_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *DecommissionRequest) GetIdentity() *Identity {
@@ -1119,7 +997,7 @@ type DecommissionResponse struct {
 
 func (x *DecommissionResponse) Reset() {
 	*x = DecommissionResponse{}
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1131,7 +1009,7 @@ func (x *DecommissionResponse) String() string {
 func (*DecommissionResponse) ProtoMessage() {}
 
 func (x *DecommissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[13]
+	mi := &file_jobs_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1144,7 +1022,7 @@ func (x *DecommissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecommissionResponse.ProtoReflect.Descriptor instead.
 func (*DecommissionResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{13}
+	return file_jobs_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *DecommissionResponse) GetWorkers() []*DecommissioningWorker {
@@ -1182,7 +1060,7 @@ type Policy struct {
 
 func (x *Policy) Reset() {
 	*x = Policy{}
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1072,7 @@ func (x *Policy) String() string {
 func (*Policy) ProtoMessage() {}
 
 func (x *Policy) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[14]
+	mi := &file_jobs_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1085,7 @@ func (x *Policy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Policy.ProtoReflect.Descriptor instead.
 func (*Policy) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{14}
+	return file_jobs_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Policy) GetName() string {
@@ -1333,7 +1211,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1345,7 +1223,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[15]
+	mi := &file_jobs_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1358,7 +1236,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{15}
+	return file_jobs_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *PolicySet) GetPolicies() []*Policy {
@@ -1424,7 +1302,7 @@ type PoliciesRequest struct {
 
 func (x *PoliciesRequest) Reset() {
 	*x = PoliciesRequest{}
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1314,7 @@ func (x *PoliciesRequest) String() string {
 func (*PoliciesRequest) ProtoMessage() {}
 
 func (x *PoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[16]
+	mi := &file_jobs_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1327,7 @@ func (x *PoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesRequest.ProtoReflect.Descriptor instead.
 func (*PoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{16}
+	return file_jobs_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PoliciesRequest) GetIdentity() *Identity {
@@ -1496,7 +1374,7 @@ type PoliciesResponse struct {
 
 func (x *PoliciesResponse) Reset() {
 	*x = PoliciesResponse{}
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1386,7 @@ func (x *PoliciesResponse) String() string {
 func (*PoliciesResponse) ProtoMessage() {}
 
 func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[17]
+	mi := &file_jobs_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1399,7 @@ func (x *PoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoliciesResponse.ProtoReflect.Descriptor instead.
 func (*PoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{17}
+	return file_jobs_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PoliciesResponse) GetSet() *PolicySet {
@@ -1535,10 +1413,10 @@ func (x *PoliciesResponse) GetSet() *PolicySet {
 // field applies only to those kinds.
 type JobSpec struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
-	Kind         string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                      // load, free, persist, replicate, balance, copy, move, check, remove, setattr
+	Kind         string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`                                      // load, free, persist, replicate, copy, move, check, remove, setattr
 	Paths        []string               `protobuf:"bytes,2,rep,name=paths,proto3" json:"paths,omitempty"`                                    // files, directory trees or globs
 	Target       string                 `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`                                  // copy, move: the new path of the source
-	Replicas     int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // load, replicate, balance: replicas per block; 0 means the file's minimum
+	Replicas     int32                  `protobuf:"varint,4,opt,name=replicas,proto3" json:"replicas,omitempty"`                             // load, replicate: replicas per block; 0 means the file's minimum
 	MetadataOnly bool                   `protobuf:"varint,5,opt,name=metadata_only,json=metadataOnly,proto3" json:"metadata_only,omitempty"` // load: load only metadata, not data
 	DryRun       bool                   `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`                   // copy, move: compare and count, change nothing
 	Force        bool                   `protobuf:"varint,7,opt,name=force,proto3" json:"force,omitempty"`                                   // free: also drop pinned files; remove: see Remove.force
@@ -1564,7 +1442,7 @@ type JobSpec struct {
 
 func (x *JobSpec) Reset() {
 	*x = JobSpec{}
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1576,7 +1454,7 @@ func (x *JobSpec) String() string {
 func (*JobSpec) ProtoMessage() {}
 
 func (x *JobSpec) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[18]
+	mi := &file_jobs_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1589,7 +1467,7 @@ func (x *JobSpec) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobSpec.ProtoReflect.Descriptor instead.
 func (*JobSpec) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{18}
+	return file_jobs_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JobSpec) GetKind() string {
@@ -1744,7 +1622,7 @@ type JobRoot struct {
 
 func (x *JobRoot) Reset() {
 	*x = JobRoot{}
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1756,7 +1634,7 @@ func (x *JobRoot) String() string {
 func (*JobRoot) ProtoMessage() {}
 
 func (x *JobRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[19]
+	mi := &file_jobs_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1769,7 +1647,7 @@ func (x *JobRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRoot.ProtoReflect.Descriptor instead.
 func (*JobRoot) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{19}
+	return file_jobs_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *JobRoot) GetPath() string {
@@ -1812,7 +1690,7 @@ type JobCounts struct {
 
 func (x *JobCounts) Reset() {
 	*x = JobCounts{}
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1824,7 +1702,7 @@ func (x *JobCounts) String() string {
 func (*JobCounts) ProtoMessage() {}
 
 func (x *JobCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[20]
+	mi := &file_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1837,7 +1715,7 @@ func (x *JobCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCounts.ProtoReflect.Descriptor instead.
 func (*JobCounts) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{20}
+	return file_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobCounts) GetFound() int64 {
@@ -1926,7 +1804,7 @@ type JobRange struct {
 
 func (x *JobRange) Reset() {
 	*x = JobRange{}
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +1816,7 @@ func (x *JobRange) String() string {
 func (*JobRange) ProtoMessage() {}
 
 func (x *JobRange) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[21]
+	mi := &file_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +1829,7 @@ func (x *JobRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRange.ProtoReflect.Descriptor instead.
 func (*JobRange) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{21}
+	return file_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobRange) GetRoot() uint32 {
@@ -2015,7 +1893,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +1905,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[22]
+	mi := &file_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +1918,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{22}
+	return file_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Job) GetId() uint64 {
@@ -2223,7 +2101,7 @@ type JobTask struct {
 
 func (x *JobTask) Reset() {
 	*x = JobTask{}
-	mi := &file_jobs_proto_msgTypes[23]
+	mi := &file_jobs_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2113,7 @@ func (x *JobTask) String() string {
 func (*JobTask) ProtoMessage() {}
 
 func (x *JobTask) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[23]
+	mi := &file_jobs_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2126,7 @@ func (x *JobTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobTask.ProtoReflect.Descriptor instead.
 func (*JobTask) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{23}
+	return file_jobs_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *JobTask) GetJob() uint64 {
@@ -2332,7 +2210,7 @@ type SubmitJobRequest struct {
 
 func (x *SubmitJobRequest) Reset() {
 	*x = SubmitJobRequest{}
-	mi := &file_jobs_proto_msgTypes[24]
+	mi := &file_jobs_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2344,7 +2222,7 @@ func (x *SubmitJobRequest) String() string {
 func (*SubmitJobRequest) ProtoMessage() {}
 
 func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[24]
+	mi := &file_jobs_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2357,7 +2235,7 @@ func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitJobRequest.ProtoReflect.Descriptor instead.
 func (*SubmitJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{24}
+	return file_jobs_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SubmitJobRequest) GetSpec() *JobSpec {
@@ -2393,7 +2271,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_jobs_proto_msgTypes[25]
+	mi := &file_jobs_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2283,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[25]
+	mi := &file_jobs_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2418,7 +2296,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{25}
+	return file_jobs_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListJobsRequest) GetIdentity() *Identity {
@@ -2459,7 +2337,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_jobs_proto_msgTypes[26]
+	mi := &file_jobs_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2471,7 +2349,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[26]
+	mi := &file_jobs_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2484,7 +2362,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{26}
+	return file_jobs_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -2511,7 +2389,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_jobs_proto_msgTypes[27]
+	mi := &file_jobs_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2523,7 +2401,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[27]
+	mi := &file_jobs_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2536,7 +2414,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{27}
+	return file_jobs_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *GetJobRequest) GetIdentity() *Identity {
@@ -2564,7 +2442,7 @@ type ControlJobRequest struct {
 
 func (x *ControlJobRequest) Reset() {
 	*x = ControlJobRequest{}
-	mi := &file_jobs_proto_msgTypes[28]
+	mi := &file_jobs_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2576,7 +2454,7 @@ func (x *ControlJobRequest) String() string {
 func (*ControlJobRequest) ProtoMessage() {}
 
 func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[28]
+	mi := &file_jobs_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2589,7 +2467,7 @@ func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlJobRequest.ProtoReflect.Descriptor instead.
 func (*ControlJobRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{28}
+	return file_jobs_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ControlJobRequest) GetIdentity() *Identity {
@@ -2623,7 +2501,7 @@ type LeaseTaskRequest struct {
 
 func (x *LeaseTaskRequest) Reset() {
 	*x = LeaseTaskRequest{}
-	mi := &file_jobs_proto_msgTypes[29]
+	mi := &file_jobs_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2513,7 @@ func (x *LeaseTaskRequest) String() string {
 func (*LeaseTaskRequest) ProtoMessage() {}
 
 func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[29]
+	mi := &file_jobs_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2526,7 @@ func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskRequest.ProtoReflect.Descriptor instead.
 func (*LeaseTaskRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{29}
+	return file_jobs_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LeaseTaskRequest) GetExecutor() string {
@@ -2678,7 +2556,7 @@ type LeaseTaskResponse struct {
 
 func (x *LeaseTaskResponse) Reset() {
 	*x = LeaseTaskResponse{}
-	mi := &file_jobs_proto_msgTypes[30]
+	mi := &file_jobs_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2690,7 +2568,7 @@ func (x *LeaseTaskResponse) String() string {
 func (*LeaseTaskResponse) ProtoMessage() {}
 
 func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[30]
+	mi := &file_jobs_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2703,7 +2581,7 @@ func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskResponse.ProtoReflect.Descriptor instead.
 func (*LeaseTaskResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{30}
+	return file_jobs_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LeaseTaskResponse) GetTask() *JobTask {
@@ -2768,7 +2646,7 @@ type ReportTaskRequest struct {
 
 func (x *ReportTaskRequest) Reset() {
 	*x = ReportTaskRequest{}
-	mi := &file_jobs_proto_msgTypes[31]
+	mi := &file_jobs_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2780,7 +2658,7 @@ func (x *ReportTaskRequest) String() string {
 func (*ReportTaskRequest) ProtoMessage() {}
 
 func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[31]
+	mi := &file_jobs_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2793,7 +2671,7 @@ func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReportTaskRequest) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{31}
+	return file_jobs_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReportTaskRequest) GetExecutor() string {
@@ -2911,7 +2789,7 @@ type ReportTaskResponse struct {
 
 func (x *ReportTaskResponse) Reset() {
 	*x = ReportTaskResponse{}
-	mi := &file_jobs_proto_msgTypes[32]
+	mi := &file_jobs_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2923,7 +2801,7 @@ func (x *ReportTaskResponse) String() string {
 func (*ReportTaskResponse) ProtoMessage() {}
 
 func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_jobs_proto_msgTypes[32]
+	mi := &file_jobs_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2936,7 +2814,7 @@ func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskResponse.ProtoReflect.Descriptor instead.
 func (*ReportTaskResponse) Descriptor() ([]byte, []int) {
-	return file_jobs_proto_rawDescGZIP(), []int{32}
+	return file_jobs_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReportTaskResponse) GetRevoked() bool {
@@ -3005,15 +2883,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x05State\x12\v\n" +
 	"\aWAITING\x10\x00\x12\v\n" +
 	"\aFAILING\x10\x01\x12\b\n" +
-	"\x04LOST\x10\x02\"x\n" +
-	"\x14DropMisplacedRequest\x120\n" +
-	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1a\n" +
-	"\breplicas\x18\x03 \x01(\x05R\breplicas\"g\n" +
-	"\x15DropMisplacedResponse\x12\x18\n" +
-	"\asettled\x18\x01 \x01(\bR\asettled\x12\x18\n" +
-	"\amissing\x18\x02 \x03(\rR\amissing\x12\x1a\n" +
-	"\breplicas\x18\x03 \x01(\x05R\breplicas\"\xfb\x01\n" +
+	"\x04LOST\x10\x02\"\xfb\x01\n" +
 	"\x15DecommissioningWorker\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
@@ -3227,7 +3097,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\bJOB_LIST\x10\x01\x12\x0e\n" +
 	"\n" +
 	"JOB_FINISH\x10\x02\x12\r\n" +
-	"\tJOB_PRUNE\x10\x032\xad\x06\n" +
+	"\tJOB_PRUNE\x10\x032\xd7\x05\n" +
 	"\x04Jobs\x127\n" +
 	"\x06Submit\x12\x1c.forebay.v1.SubmitJobRequest\x1a\x0f.forebay.v1.Job\x12A\n" +
 	"\x04List\x12\x1b.forebay.v1.ListJobsRequest\x1a\x1c.forebay.v1.ListJobsResponse\x121\n" +
@@ -3237,8 +3107,7 @@ const file_jobs_proto_rawDesc = "" +
 	"\x06Report\x12\x1d.forebay.v1.ReportTaskRequest\x1a\x1e.forebay.v1.ReportTaskResponse\x12E\n" +
 	"\bPolicies\x12\x1b.forebay.v1.PoliciesRequest\x1a\x1c.forebay.v1.PoliciesResponse\x12Q\n" +
 	"\fDecommission\x12\x1f.forebay.v1.DecommissionRequest\x1a .forebay.v1.DecommissionResponse\x12T\n" +
-	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x12T\n" +
-	"\rDropMisplaced\x12 .forebay.v1.DropMisplacedRequest\x1a!.forebay.v1.DropMisplacedResponse\x12f\n" +
+	"\rPersistStatus\x12 .forebay.v1.PersistStatusRequest\x1a!.forebay.v1.PersistStatusResponse\x12f\n" +
 	"\x13ListStoredSnapshots\x12&.forebay.v1.ListStoredSnapshotsRequest\x1a'.forebay.v1.ListStoredSnapshotsResponseB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
@@ -3255,7 +3124,7 @@ func file_jobs_proto_rawDescGZIP() []byte {
 }
 
 var file_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_jobs_proto_goTypes = []any{
 	(JobState)(0),                       // 0: forebay.v1.JobState
 	(JobAction)(0),                      // 1: forebay.v1.JobAction
@@ -3269,111 +3138,106 @@ var file_jobs_proto_goTypes = []any{
 	(*PersistStatusRequest)(nil),        // 9: forebay.v1.PersistStatusRequest
 	(*PersistStatusResponse)(nil),       // 10: forebay.v1.PersistStatusResponse
 	(*PendingFile)(nil),                 // 11: forebay.v1.PendingFile
-	(*DropMisplacedRequest)(nil),        // 12: forebay.v1.DropMisplacedRequest
-	(*DropMisplacedResponse)(nil),       // 13: forebay.v1.DropMisplacedResponse
-	(*DecommissioningWorker)(nil),       // 14: forebay.v1.DecommissioningWorker
-	(*DecommissioningWorkers)(nil),      // 15: forebay.v1.DecommissioningWorkers
-	(*DecommissionRequest)(nil),         // 16: forebay.v1.DecommissionRequest
-	(*DecommissionResponse)(nil),        // 17: forebay.v1.DecommissionResponse
-	(*Policy)(nil),                      // 18: forebay.v1.Policy
-	(*PolicySet)(nil),                   // 19: forebay.v1.PolicySet
-	(*PoliciesRequest)(nil),             // 20: forebay.v1.PoliciesRequest
-	(*PoliciesResponse)(nil),            // 21: forebay.v1.PoliciesResponse
-	(*JobSpec)(nil),                     // 22: forebay.v1.JobSpec
-	(*JobRoot)(nil),                     // 23: forebay.v1.JobRoot
-	(*JobCounts)(nil),                   // 24: forebay.v1.JobCounts
-	(*JobRange)(nil),                    // 25: forebay.v1.JobRange
-	(*Job)(nil),                         // 26: forebay.v1.Job
-	(*JobTask)(nil),                     // 27: forebay.v1.JobTask
-	(*SubmitJobRequest)(nil),            // 28: forebay.v1.SubmitJobRequest
-	(*ListJobsRequest)(nil),             // 29: forebay.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),            // 30: forebay.v1.ListJobsResponse
-	(*GetJobRequest)(nil),               // 31: forebay.v1.GetJobRequest
-	(*ControlJobRequest)(nil),           // 32: forebay.v1.ControlJobRequest
-	(*LeaseTaskRequest)(nil),            // 33: forebay.v1.LeaseTaskRequest
-	(*LeaseTaskResponse)(nil),           // 34: forebay.v1.LeaseTaskResponse
-	(*ReportTaskRequest)(nil),           // 35: forebay.v1.ReportTaskRequest
-	(*ReportTaskResponse)(nil),          // 36: forebay.v1.ReportTaskResponse
-	(*Identity)(nil),                    // 37: forebay.v1.Identity
-	(*DatasetSnapshot)(nil),             // 38: forebay.v1.DatasetSnapshot
-	(*SnapshotSource)(nil),              // 39: forebay.v1.SnapshotSource
-	(*Handover)(nil),                    // 40: forebay.v1.Handover
-	(*SetAttribute)(nil),                // 41: forebay.v1.SetAttribute
-	(*Error)(nil),                       // 42: forebay.v1.Error
+	(*DecommissioningWorker)(nil),       // 12: forebay.v1.DecommissioningWorker
+	(*DecommissioningWorkers)(nil),      // 13: forebay.v1.DecommissioningWorkers
+	(*DecommissionRequest)(nil),         // 14: forebay.v1.DecommissionRequest
+	(*DecommissionResponse)(nil),        // 15: forebay.v1.DecommissionResponse
+	(*Policy)(nil),                      // 16: forebay.v1.Policy
+	(*PolicySet)(nil),                   // 17: forebay.v1.PolicySet
+	(*PoliciesRequest)(nil),             // 18: forebay.v1.PoliciesRequest
+	(*PoliciesResponse)(nil),            // 19: forebay.v1.PoliciesResponse
+	(*JobSpec)(nil),                     // 20: forebay.v1.JobSpec
+	(*JobRoot)(nil),                     // 21: forebay.v1.JobRoot
+	(*JobCounts)(nil),                   // 22: forebay.v1.JobCounts
+	(*JobRange)(nil),                    // 23: forebay.v1.JobRange
+	(*Job)(nil),                         // 24: forebay.v1.Job
+	(*JobTask)(nil),                     // 25: forebay.v1.JobTask
+	(*SubmitJobRequest)(nil),            // 26: forebay.v1.SubmitJobRequest
+	(*ListJobsRequest)(nil),             // 27: forebay.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),            // 28: forebay.v1.ListJobsResponse
+	(*GetJobRequest)(nil),               // 29: forebay.v1.GetJobRequest
+	(*ControlJobRequest)(nil),           // 30: forebay.v1.ControlJobRequest
+	(*LeaseTaskRequest)(nil),            // 31: forebay.v1.LeaseTaskRequest
+	(*LeaseTaskResponse)(nil),           // 32: forebay.v1.LeaseTaskResponse
+	(*ReportTaskRequest)(nil),           // 33: forebay.v1.ReportTaskRequest
+	(*ReportTaskResponse)(nil),          // 34: forebay.v1.ReportTaskResponse
+	(*Identity)(nil),                    // 35: forebay.v1.Identity
+	(*DatasetSnapshot)(nil),             // 36: forebay.v1.DatasetSnapshot
+	(*SnapshotSource)(nil),              // 37: forebay.v1.SnapshotSource
+	(*Handover)(nil),                    // 38: forebay.v1.Handover
+	(*SetAttribute)(nil),                // 39: forebay.v1.SetAttribute
+	(*Error)(nil),                       // 40: forebay.v1.Error
 }
 var file_jobs_proto_depIdxs = []int32{
-	37, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
+	35, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
 	6,  // 1: forebay.v1.ListStoredSnapshotsResponse.snapshots:type_name -> forebay.v1.StoredSnapshot
-	38, // 2: forebay.v1.StoredSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	39, // 3: forebay.v1.SnapshotSpec.source:type_name -> forebay.v1.SnapshotSource
-	38, // 4: forebay.v1.SnapshotResult.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	37, // 5: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
+	36, // 2: forebay.v1.StoredSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	37, // 3: forebay.v1.SnapshotSpec.source:type_name -> forebay.v1.SnapshotSource
+	36, // 4: forebay.v1.SnapshotResult.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	35, // 5: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
 	11, // 6: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
 	2,  // 7: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
-	37, // 8: forebay.v1.DropMisplacedRequest.identity:type_name -> forebay.v1.Identity
-	40, // 9: forebay.v1.DecommissioningWorker.handover:type_name -> forebay.v1.Handover
-	14, // 10: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
-	37, // 11: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
-	14, // 12: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
-	18, // 13: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
-	37, // 14: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
-	37, // 15: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
-	18, // 16: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
-	19, // 17: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
-	41, // 18: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
-	7,  // 19: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
-	22, // 20: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
-	23, // 21: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
-	37, // 22: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
-	0,  // 23: forebay.v1.Job.state:type_name -> forebay.v1.JobState
-	24, // 24: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
-	25, // 25: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
-	8,  // 26: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
-	1,  // 27: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
-	25, // 28: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
-	22, // 29: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
-	37, // 30: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
-	37, // 31: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
-	26, // 32: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
-	37, // 33: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
-	37, // 34: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
-	3,  // 35: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
-	27, // 36: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
-	26, // 37: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
-	18, // 38: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
-	24, // 39: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
-	42, // 40: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
-	27, // 41: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
-	25, // 42: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
-	25, // 43: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
-	8,  // 44: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
-	28, // 45: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
-	29, // 46: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
-	31, // 47: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
-	32, // 48: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
-	33, // 49: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
-	35, // 50: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
-	20, // 51: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
-	16, // 52: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
-	9,  // 53: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
-	12, // 54: forebay.v1.Jobs.DropMisplaced:input_type -> forebay.v1.DropMisplacedRequest
-	4,  // 55: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
-	26, // 56: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
-	30, // 57: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
-	26, // 58: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
-	26, // 59: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
-	34, // 60: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
-	36, // 61: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
-	21, // 62: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
-	17, // 63: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
-	10, // 64: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
-	13, // 65: forebay.v1.Jobs.DropMisplaced:output_type -> forebay.v1.DropMisplacedResponse
-	5,  // 66: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
-	56, // [56:67] is the sub-list for method output_type
-	45, // [45:56] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	38, // 8: forebay.v1.DecommissioningWorker.handover:type_name -> forebay.v1.Handover
+	12, // 9: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
+	35, // 10: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
+	12, // 11: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
+	16, // 12: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
+	35, // 13: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
+	35, // 14: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
+	16, // 15: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
+	17, // 16: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
+	39, // 17: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
+	7,  // 18: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
+	20, // 19: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
+	21, // 20: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
+	35, // 21: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
+	0,  // 22: forebay.v1.Job.state:type_name -> forebay.v1.JobState
+	22, // 23: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
+	23, // 24: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
+	8,  // 25: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
+	1,  // 26: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
+	23, // 27: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
+	20, // 28: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
+	35, // 29: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
+	35, // 30: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
+	24, // 31: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
+	35, // 32: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
+	35, // 33: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
+	3,  // 34: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
+	25, // 35: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
+	24, // 36: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
+	16, // 37: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
+	22, // 38: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
+	40, // 39: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
+	25, // 40: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
+	23, // 41: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
+	23, // 42: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
+	8,  // 43: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
+	26, // 44: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
+	27, // 45: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
+	29, // 46: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
+	30, // 47: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
+	31, // 48: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
+	33, // 49: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
+	18, // 50: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
+	14, // 51: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
+	9,  // 52: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
+	4,  // 53: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
+	24, // 54: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
+	28, // 55: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
+	24, // 56: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
+	24, // 57: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
+	32, // 58: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
+	34, // 59: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
+	19, // 60: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
+	15, // 61: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
+	10, // 62: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
+	5,  // 63: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
+	54, // [54:64] is the sub-list for method output_type
+	44, // [44:54] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_jobs_proto_init() }
@@ -3385,14 +3249,14 @@ func file_jobs_proto_init() {
 	file_manifest_proto_init()
 	file_metadata_proto_init()
 	file_jobs_proto_msgTypes[3].OneofWrappers = []any{}
-	file_jobs_proto_msgTypes[14].OneofWrappers = []any{}
+	file_jobs_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_jobs_proto_rawDesc), len(file_jobs_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   33,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

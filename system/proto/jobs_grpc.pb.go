@@ -28,7 +28,6 @@ const (
 	Jobs_Policies_FullMethodName            = "/forebay.v1.Jobs/Policies"
 	Jobs_Decommission_FullMethodName        = "/forebay.v1.Jobs/Decommission"
 	Jobs_PersistStatus_FullMethodName       = "/forebay.v1.Jobs/PersistStatus"
-	Jobs_DropMisplaced_FullMethodName       = "/forebay.v1.Jobs/DropMisplaced"
 	Jobs_ListStoredSnapshots_FullMethodName = "/forebay.v1.Jobs/ListStoredSnapshots"
 )
 
@@ -53,9 +52,6 @@ type JobsClient interface {
 	Decommission(ctx context.Context, in *DecommissionRequest, opts ...grpc.CallOption) (*DecommissionResponse, error)
 	// PersistStatus returns one page of the files that are waiting to be persisted.
 	PersistStatus(ctx context.Context, in *PersistStatusRequest, opts ...grpc.CallOption) (*PersistStatusResponse, error)
-	// DropMisplaced drops a file's replicas from workers other than those to which its blocks hash
-	// (the preferred workers), provided that the preferred workers have the blocks.
-	DropMisplaced(ctx context.Context, in *DropMisplacedRequest, opts ...grpc.CallOption) (*DropMisplacedResponse, error)
 	// ListStoredSnapshots returns a page of the dataset snapshots that an import job can choose from.
 	ListStoredSnapshots(ctx context.Context, in *ListStoredSnapshotsRequest, opts ...grpc.CallOption) (*ListStoredSnapshotsResponse, error)
 }
@@ -158,16 +154,6 @@ func (c *jobsClient) PersistStatus(ctx context.Context, in *PersistStatusRequest
 	return out, nil
 }
 
-func (c *jobsClient) DropMisplaced(ctx context.Context, in *DropMisplacedRequest, opts ...grpc.CallOption) (*DropMisplacedResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(DropMisplacedResponse)
-	err := c.cc.Invoke(ctx, Jobs_DropMisplaced_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
-}
-
 func (c *jobsClient) ListStoredSnapshots(ctx context.Context, in *ListStoredSnapshotsRequest, opts ...grpc.CallOption) (*ListStoredSnapshotsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListStoredSnapshotsResponse)
@@ -199,9 +185,6 @@ type JobsServer interface {
 	Decommission(context.Context, *DecommissionRequest) (*DecommissionResponse, error)
 	// PersistStatus returns one page of the files that are waiting to be persisted.
 	PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error)
-	// DropMisplaced drops a file's replicas from workers other than those to which its blocks hash
-	// (the preferred workers), provided that the preferred workers have the blocks.
-	DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error)
 	// ListStoredSnapshots returns a page of the dataset snapshots that an import job can choose from.
 	ListStoredSnapshots(context.Context, *ListStoredSnapshotsRequest) (*ListStoredSnapshotsResponse, error)
 	mustEmbedUnimplementedJobsServer()
@@ -240,9 +223,6 @@ func (UnimplementedJobsServer) Decommission(context.Context, *DecommissionReques
 }
 func (UnimplementedJobsServer) PersistStatus(context.Context, *PersistStatusRequest) (*PersistStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method PersistStatus not implemented")
-}
-func (UnimplementedJobsServer) DropMisplaced(context.Context, *DropMisplacedRequest) (*DropMisplacedResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method DropMisplaced not implemented")
 }
 func (UnimplementedJobsServer) ListStoredSnapshots(context.Context, *ListStoredSnapshotsRequest) (*ListStoredSnapshotsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListStoredSnapshots not implemented")
@@ -430,24 +410,6 @@ func _Jobs_PersistStatus_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Jobs_DropMisplaced_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(DropMisplacedRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(JobsServer).DropMisplaced(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Jobs_DropMisplaced_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(JobsServer).DropMisplaced(ctx, req.(*DropMisplacedRequest))
-	}
-	return interceptor(ctx, in, info, handler)
-}
-
 func _Jobs_ListStoredSnapshots_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListStoredSnapshotsRequest)
 	if err := dec(in); err != nil {
@@ -508,10 +470,6 @@ var Jobs_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "PersistStatus",
 			Handler:    _Jobs_PersistStatus_Handler,
-		},
-		{
-			MethodName: "DropMisplaced",
-			Handler:    _Jobs_DropMisplaced_Handler,
 		},
 		{
 			MethodName: "ListStoredSnapshots",

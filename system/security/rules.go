@@ -54,7 +54,6 @@ var rules = map[string]rule{
 	proto.Jobs_Decommission_FullMethodName:  {roles: Admin, audited: true},
 	proto.Jobs_Lease_FullMethodName:         {roles: Worker},
 	proto.Jobs_Report_FullMethodName:        {roles: Worker},
-	proto.Jobs_DropMisplaced_FullMethodName: {roles: Worker | Admin},
 
 	proto.Jobs_ListStoredSnapshots_FullMethodName: {roles: Clients},
 

@@ -160,7 +160,7 @@ func (s *Scenario) swarmLongOperations(rng *rand.Rand) {
 // the workers' caches have the default size, which leaves space for the extra replicas.
 func (s *Scenario) swarmJobs(rng *rand.Rand) {
 	for _, j := range []Job{
-		{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Balance}, {Kind: job.Consistency},
+		{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Replicate}, {Kind: job.Consistency},
 		{Kind: job.Copy, Target: "/copy"},
 	} {
 		if rng.IntN(2) == 0 {

@@ -40,16 +40,6 @@ func (c *Client) CachePaced(ctx context.Context, s *dfs.FileStatus, replicas int
 	return c.data.Cache(ctx, s, replicas, throttle)
 }
 
-// Balance moves a persisted file's cached blocks toward the workers that rank highest for them, and
-// drops the replicas elsewhere. One call makes one step: call it again after the workers' next
-// heartbeat until it reports settled. If replicas is zero, it uses the file's minimum replication,
-// or one. It requires read and write permission. throttle may be nil.
-func (c *Client) Balance(
-	ctx context.Context, s *dfs.FileStatus, replicas int32, throttle Throttle,
-) (fetched int64, settled bool, err error) {
-	return c.data.Balance(ctx, s, replicas, throttle)
-}
-
 // Replicate copies the blocks of an unpersisted file, through this client, until each is on the
 // given number of workers that are not decommissioning.
 //

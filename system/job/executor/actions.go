@@ -26,7 +26,6 @@ type action func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, e
 // actions maps each job kind to its action.
 var actions = map[string]action{
 	job.Load: onContent(load), job.Replicate: onContent(replicate), job.Free: onContent(free),
-	job.Balance: onContent(balance),
 	job.Persist: persist, job.Copy: copyOne, job.Move: moveOne, job.Repair: repair, job.Enforce: enforce,
 	job.Evacuate: evacuate, job.Consistency: check, job.Remove: removeFile,
 }

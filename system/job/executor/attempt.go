@@ -49,7 +49,7 @@ type attempt struct {
 	wrong     int64    // files that a check counted as done, but found to differ
 	inService int32    // cached result of inServiceWorkers
 	counted   time.Time
-	pending   []*dfs.FileStatus // files that await persistence or balancing
+	pending   []*dfs.FileStatus // files that await persistence
 
 	counterparts map[counterpartKey]*sharedCounterpart
 }
@@ -145,11 +145,7 @@ func (t *attempt) work(ctx context.Context) error {
 	}
 
 	if err == nil && len(t.pending) > 0 {
-		await := t.awaitPersisted
-		if kind.Name == job.Balance {
-			await = t.awaitBalanced
-		}
-		err = await(ctx)
+		err = t.awaitPersisted(ctx)
 	}
 
 	if dfs.IsKind(err, dfs.NotFound) { // The job's root directory was removed after the task was created.

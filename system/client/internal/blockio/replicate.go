@@ -4,42 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
-
-// Balance implements jobclient.Client.Balance.
-func (c *Client) Balance(
-	ctx context.Context, s *dfs.FileStatus, replicas int32, throttle Throttle,
-) (fetched int64, settled bool, err error) {
-	const op = "balance"
-	response, err := session.CallJobs(ctx, c.Conn, op, session.JobCallTimeout, func(
-		ctx context.Context, jobs pb.JobsClient,
-	) (*pb.DropMisplacedResponse, error) {
-		return jobs.DropMisplaced(ctx,
-			&pb.DropMisplacedRequest{Identity: c.ReadCaller.Identity, Path: string(s.Path), Replicas: replicas})
-	})
-	if err != nil {
-		return 0, false, err
-	}
-
-	t := newContent(c, s)
-	t.throttle = throttle
-
-	for _, index := range response.Missing {
-		if index >= s.Blocks() {
-			return fetched, false, dfs.Errorf(dfs.Stale, op, string(s.Path), "the file has changed: stat it again")
-		}
-		n, err := t.cacheBlock(ctx, index, int(response.Replicas), nil)
-		fetched += n
-		if err != nil {
-			return fetched, false, dfs.Wrap(err, op, string(s.Path))
-		}
-	}
-	return fetched, response.Settled, nil
-}
 
 // inService returns ranked without the decommissioning workers, which are always last.
 func inService(ranked []*Worker) []*Worker {

@@ -152,7 +152,7 @@ func listJobs(ctx context.Context, c auth.Caller, in *listJobsInput) (*body[Page
 
 // NewJob describes a job to submit. The fields are the flags of forebay job submit.
 type NewJob struct {
-	Kind           string   `json:"kind" enum:"load,free,persist,replicate,balance,copy,move,check,remove,setattr"`
+	Kind           string   `json:"kind" enum:"load,free,persist,replicate,copy,move,check,remove,setattr"`
 	Paths          []string `json:"paths" minItems:"1" maxItems:"1000" nullable:"false"`
 	Target         string   `json:"target,omitempty" doc:"For copy and move, the new path of the source."`
 	Replicas       int32    `json:"replicas,omitempty" minimum:"0" maximum:"1000"`

@@ -21,9 +21,9 @@ func (v *Validator) checkSnapshotPaths(op string, spec *proto.JobSpec, roots []*
 			}
 		case spec.Kind == job.SetAttributes && !snapshot.OnlyPins(spec.Attributes):
 			err = v.Evaluator.CheckOutsideSnapshots(op, p)
-		case (spec.Kind == job.Consistency || spec.Kind == job.Balance) && table.IsVirtual(p):
+		case spec.Kind == job.Consistency && table.IsVirtual(p):
 			err = dfs.Errorf(dfs.InvalidArgument, op, root.Path,
-				"such a job does not apply to dataset snapshots: use 'forebay snapshot verify' or 'forebay fs load'")
+				"such a job does not apply to dataset snapshots: use 'forebay snapshot verify'")
 		}
 
 		if err != nil {

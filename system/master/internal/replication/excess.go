@@ -1,7 +1,6 @@
 package replication
 
 import (
-	"context"
 	"maps"
 	"slices"
 
@@ -11,47 +10,6 @@ import (
 	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 )
-
-// DropMisplaced drops the replicas of n's blocks that are not on the blocks' preferred workers.
-// copies is the number of preferred workers per block. A block's other replicas are dropped only if
-// all of its preferred workers hold it; otherwise the block is listed as missing. Blocks that have
-// no replica outside their preferred workers are ignored. The response is Settled only if there was
-// nothing to do, and all workers that were asked have answered.
-func DropMisplaced(
-	ctx context.Context, blocks *blockmanager.Manager, n *inodestore.Inode, copies int32,
-) (*proto.DropMisplacedResponse, error) {
-	found := blockmanager.WholeFile(n, blockmanager.MisplacedRanks+int(copies)-1)
-	blocks.Find(ctx, found)
-
-	answer, d := &proto.DropMisplacedResponse{Replicas: copies}, drops{}
-	version, encoded := blocks.Workers.Placement()
-	for index := uint32(0); index < blockmanager.BlockCount(n) &&
-		len(answer.Missing) < blockmanager.MaxLocateBlocks; index++ {
-		b := dfs.BlockID{File: blockmanager.FileVersion(n, n.Version), Index: index}
-		holders := found.Holders[index]
-		if len(holders) == 0 {
-			continue
-		}
-
-		first, err := placement.FirstFor(version, encoded, b, int(copies))
-		if err != nil {
-			return nil, err
-		}
-
-		others := slices.DeleteFunc(slices.Clone(holders), func(id dfs.WorkerID) bool {
-			return slices.Contains(first, id)
-		})
-		if len(holders)-len(others) == int(copies) {
-			d.add(index, others)
-		} else if len(others) > 0 {
-			answer.Missing = append(answer.Missing, index)
-		}
-	}
-
-	sendDrops(blocks, n, d)
-	answer.Settled = len(d) == 0 && len(answer.Missing) == 0 && !found.Uncertain
-	return answer, nil
-}
 
 // maxDropBlocks limits the blocks in one DROP command. The next scan finds the rest.
 const maxDropBlocks = 256

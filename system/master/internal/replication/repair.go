@@ -4,8 +4,6 @@
 //     this package drops one, and Decommissioner moves them off workers that are being retired.
 //   - ReplicationMin and ReplicationMax bound the replicas of a persisted file. Repairer enforces
 //     them.
-//   - A balance job copies blocks to their preferred workers, and DropMisplaced removes the old
-//     ones.
 //
 // Replicas are added by jobs and dropped by worker commands. A lost command is harmless, because
 // a later scan repeats it.

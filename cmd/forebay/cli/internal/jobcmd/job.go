@@ -70,12 +70,6 @@ loss of those workers. The command submits a background job and prints its ID.`,
 	job.Replicate: `Copy files to more workers, until each block is cached on as many workers as --replicas or the
 file's own minimum requires (see 'forebay fs set-replication'). The command submits a background
 job and prints its ID.`,
-	job.Balance: `Redistribute cached data after adding workers. Each block is assigned to particular workers, where
-readers look for it first. New workers take over some of these assignments but have none of the
-data, so their first reads would go to the under store.
-
-The command submits a background job and prints its ID. The job caches each block on its newly
-assigned workers, and then drops the old copies.`,
 }
 
 var jobExamples = map[string]string{
@@ -87,7 +81,6 @@ var jobExamples = map[string]string{
 	job.Free:      "  forebay job submit free /old-dataset",
 	job.Persist:   "  forebay job submit persist /results --watch\n  forebay job submit free /results --after 12",
 	job.Replicate: "  forebay job submit replicate /hot --replicas 3",
-	job.Balance:   "  forebay job submit balance /dataset --max-rate 200MiB --watch",
 	job.Copy: "  forebay job submit copy /bucket/data /nfs/data\n  forebay job submit copy /bucket/data /nfs/data " +
 		"--delete --dry-run --watch\n" +
 		"  forebay job submit copy /bucket/data /nfs/data --delete --verify",
@@ -135,7 +128,7 @@ func jobKindCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 	}
 
 	switch k.Name {
-	case job.Load, job.Replicate, job.Balance:
+	case job.Load, job.Replicate:
 		f.Int32Var(&spec.Replicas, "replicas", 0,
 			"`number` of workers that should cache each block (default: each file's minimum replication)")
 	case job.Free:
