@@ -423,3 +423,23 @@ func TestHungWorkerWithoutBlocks(t *testing.T) {
 		t.Errorf("%d bytes are cached after %v, uncertain: %v", got, took, uncertain)
 	}
 }
+
+// newUnbalancedCluster returns a cluster in which all of /d/f is on the first worker, which cannot
+// reach the three that have just joined.
+func newUnbalancedCluster(t *testing.T) *testCluster {
+	b := newTestCluster(t, 8, Config{Masters: 1, Workers: 4, Jobs: true})
+	for _, w := range b.c.Workers[1:] {
+		w.Crash()
+	}
+
+	b.advance(40 * time.Second)
+	b.step("write", func(ctx context.Context) error {
+		return b.client.WriteFile(ctx, "/d/f", large(), inBlocks, client.WithParents())
+	})
+
+	b.advance(10 * time.Second)
+	b.w.Net.Partition([]string{"w1"}, []string{"w2", "w3", "w4"})
+	b.restart(-1, 1, 2, 3)
+	b.advance(10 * time.Second)
+	return b
+}

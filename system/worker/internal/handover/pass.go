@@ -310,13 +310,10 @@ func (p *pass) conclude(d *delivery, b *offeredBlock) {
 	}
 }
 
-// release makes the space of a block available, which its new root has.
+// release turns a block that its new root has into an extra copy. It spares what may be a wanted
+// replica, unless that is pinned and would hold its space for ever. A repair reverses the change.
 func (p *pass) release(b *offeredBlock) {
-	switch {
-	case !p.releases:
-	case b.ref.Pinned: // It would never be evicted.
-		p.c.Store.DropReplicas(b.id.File, []uint32{b.id.Index})
-	case !p.c.Replicated(b.id.File.Inode):
+	if p.releases && (b.ref.Pinned || !p.c.Replicated(b.id.File.Inode)) {
 		p.c.Store.SetExtra(b.id, true)
 	}
 }

@@ -171,7 +171,7 @@ func (r *Receiver) take(ctx context.Context, from string, b *proto.OfferedBlock)
 	if err := r.checkNotFreed(id.File.Inode); err != nil {
 		return 0, err
 	}
-	if ref.Pinned && !r.isRoot(ctx, id) { // Two workers could each drop their copy for the other's.
+	if ref.Pinned && !r.isRoot(ctx, id) { // Two workers could each give up their pin for the other's.
 		return 0, dfs.Errorf(dfs.Conflict, opOffer, ref.Name, "block %v has another root: retry", id)
 	}
 
