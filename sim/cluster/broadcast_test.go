@@ -41,6 +41,7 @@ func newAudience(t *testing.T, cfg Config, colocated bool) *audience {
 
 	a := &audience{testCluster: newTestCluster(t, 1, cfg)}
 	a.read = func(_ context.Context, _ int, f *client.File) error { return verifyModel(f, 0, a.size) }
+
 	for i, n := range a.c.Workers {
 		if !colocated {
 			n = a.w.NewNode(fmt.Sprint("reader", i), a.c.NodeConfig(i))
@@ -104,7 +105,8 @@ type loadResult struct {
 // started.
 func (a *audience) load(n int, meanwhile func()) loadResult {
 	a.t.Helper()
-	began, before := a.w.Sched.Elapsed(), a.c.Store.Counts().ReadBytes
+	began := a.w.Sched.Elapsed()
+	before := a.c.Store.Counts().ReadBytes
 	r := loadResult{times: make([]time.Duration, n)}
 	for i, node := range a.nodes[:n] {
 		node.Go("load", func() {
@@ -119,6 +121,7 @@ func (a *audience) load(n int, meanwhile func()) loadResult {
 			r.times[i] = a.w.Sched.Elapsed() - began
 		})
 	}
+
 	if meanwhile != nil {
 		meanwhile()
 	}

@@ -184,7 +184,7 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	switch m := request.(type) {
 	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
 		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest, *proto.CommitRequest,
-		*proto.FindBlocksRequest, *proto.FreeFilesRequest, *proto.ReadForPeerRequest,
+		*proto.FindBlocksRequest, *proto.FreeFilesRequest, *proto.ReadForPeerRequest, *proto.OfferBlocksRequest,
 		*proto.JoinBroadcastRequest: // These need a trusted role.
 		return nil
 	case *rpc.WritePage:

@@ -168,7 +168,8 @@ func (ix *memIndex) accountExtra(f *file, b *block, bytes int64) {
 // accessBlock records a fill or read of a block in its share's usage, and keeps the file's extra
 // copies in demand. The caller must hold mu.
 func (ix *memIndex) accessBlock(ref *Ref, f *file, b *block, cold bool) {
-	u, now := &f.share.usage, ix.h.Now()
+	u := &f.share.usage
+	now := ix.h.Now()
 	group := directoryKey{role: holdsExtraCopies, pathHash: uint64(f.id.Inode) ^ uint64(f.id.Version)<<40}
 	if b.extra {
 		u.accessExtra(group, b.slot, b.tier, now)
@@ -259,7 +260,9 @@ func (m *spaceManager) rewriteStaleRecords(f *file) {
 
 		b.staleRecords = false
 		b.refs++
-		g, pages, extra := f.geometry, b.pageList(), b.extra
+		g := f.geometry
+		pages := b.pageList()
+		extra := b.extra
 		ix.mu.Unlock()
 
 		m.disk.writeRecordFlags(blockHandle{f, b}, g, pages, extra)

@@ -57,6 +57,7 @@ func (r *extraRig) add(length int64, extra bool) *blockstore.Ref {
 	f := ref(r.inodes, length, extraBlock)
 	f.Name = "team/file"
 	f.Extra, f.Pinned = extra, extra
+
 	for at := int64(0); at < length; at += extraBlock {
 		if !r.s.Fill(r.Context(), f, at, content(r.inodes, at, min(extraBlock, length-at))) {
 			r.Errorf("the fill of %v at %d was refused", f.File, at)

@@ -92,3 +92,11 @@ func (s *Store) Geometry(id dfs.FileVersion, length, blockSize int64) (fullLengt
 	}
 	return length, blockSize
 }
+
+// Unpersisted reports whether the store has data of a file version that it must not evict because
+// the under store lacks it.
+func (s *Store) Unpersisted(id dfs.FileVersion) bool {
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+	return s.index.describe(id).Unpersisted
+}

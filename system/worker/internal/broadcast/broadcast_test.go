@@ -43,6 +43,7 @@ func TestTreeShape(t *testing.T) {
 				t.Fatalf("%d zones: %s is child %d, below %v", zones, m.address, children[m.parent], path)
 			}
 		}
+
 		if children[0] != 1 || crossings > 2*(zones-1) {
 			t.Errorf("%d zones: the root has %d children, and %d links cross zones", zones, children[0], crossings)
 		}
@@ -83,6 +84,7 @@ func TestDemand(t *testing.T) {
 				Offset: int64(i) * tc.stride, Bytes: tc.bytes,
 			}).IsZero() || hot
 		}
+
 		if hot != tc.hot {
 			t.Errorf("%s: hot = %v", name, hot)
 		}

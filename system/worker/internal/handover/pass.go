@@ -164,6 +164,7 @@ func (p *pass) deliver(ctx context.Context, d *delivery) {
 
 	rest := d.blocks
 	d.blocks = nil
+
 	for len(rest) > 0 && !p.interrupted(ctx) {
 		parts, taken := p.nextParts(rest)
 		if err := p.offerParts(ctx, proto.NewDataClient(conn), parts); err != nil {

@@ -171,6 +171,9 @@ func (r *Receiver) take(ctx context.Context, from string, b *proto.OfferedBlock)
 	if err := r.checkNotFreed(id.File.Inode); err != nil {
 		return 0, err
 	}
+	if r.c.Store.Unpersisted(id.File) { // Only the leader may declare this worker's copy evictable.
+		return 0, dfs.Errorf(dfs.Conflict, opOffer, ref.Name, "block %v is not known to be persisted: retry", id)
+	}
 	if ref.Pinned && !r.isRoot(ctx, id) { // Two workers could each give up their pin for the other's.
 		return 0, dfs.Errorf(dfs.Conflict, opOffer, ref.Name, "block %v has another root: retry", id)
 	}
@@ -230,7 +233,8 @@ func checkRanges(ref *blockstore.Ref, ranges []*proto.Range) error {
 	valid := len(ranges) > 0 && len(ranges) <= maxBlockRanges
 	allowed := int64(maxBlockBytes)
 	for i := 0; valid && i < len(ranges); i++ {
-		offset, length := ranges[i].GetOffset(), ranges[i].GetLength()
+		offset := ranges[i].GetOffset()
+		length := ranges[i].GetLength()
 		block := ranges[0].GetOffset() / ref.BlockSize
 		valid = offset >= 0 && length > 0 && length <= min(allowed, ref.Length-offset) &&
 			offset/ref.BlockSize == block && (offset+length-1)/ref.BlockSize == block

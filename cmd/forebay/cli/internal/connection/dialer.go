@@ -116,6 +116,7 @@ func (d *Dialer) Connect() (*client.Client, error) {
 		MetadataCache: d.servesFUSE && !relaxed, TrustListings: d.servesFUSE,
 		Machine: locality.Machine, Zone: locality.Zone,
 	})
+
 	d.client, err = hostclient.New(hostclient.Config{
 		Config: cfg, Host: h, Coalescer: rpc.CoalescerConfig{Linger: linger},
 	})

@@ -274,6 +274,7 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 		run = run[1:]
 		return nil
 	}
+
 	if err := f.readFromHolders(ctx, t); err != nil {
 		r.failFragments(run, err)
 		return
