@@ -54,6 +54,8 @@ type Config struct {
 	// Env is added to the processes' environment. They inherit no variable that starts with
 	// FOREBAY_.
 	Env []string
+	// NodeEnv is like Env, for the processes with the given names.
+	NodeEnv map[string][]string
 	// JournalProxy, if not nil, returns the address at which other masters reach a master's
 	// journal. Tests use it to insert a proxy that drops or delays messages.
 	JournalProxy func(master, journal string) (address string, err error)

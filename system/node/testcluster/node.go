@@ -68,7 +68,7 @@ func (n *Node) Start() error {
 		return err
 	}
 
-	cmd.Env = slices.Concat(inherited, secure, n.cluster.cfg.Env)
+	cmd.Env = slices.Concat(inherited, secure, n.cluster.cfg.Env, n.cluster.cfg.NodeEnv[n.Name])
 	// The child must not outlive this process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

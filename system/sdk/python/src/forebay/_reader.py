@@ -6,6 +6,8 @@ import secrets
 import time
 from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from typing import TypeVar
 
 import google_crc32c
@@ -15,6 +17,7 @@ from forebay._invalidations import Invalidations
 from forebay._masters import Masters, Retry
 from forebay._namespace import Namespace
 from forebay._proto import Message, pb
+from forebay._relays import MAX_DETOURS, PAGE_BYTES, Relays
 
 #: The kinds after which another worker, or a new route, may succeed.
 FAILS_OVER = TRANSIENT | {"UNAUTHENTICATED", "CORRUPTED", "UNKNOWN", "INTERNAL"}
@@ -59,6 +62,23 @@ class OpenFile:
         self.ref = route.file
         self.workers = {block.index: [worker.address for worker in block.workers] for block in route.blocks}
 
+    @property
+    def may_broadcast(self) -> bool:
+        """Whether reads may make extra copies of the file."""
+        return bool(self.ref.persisted and not self.status.replication_max)
+
+
+@dataclass
+class _Range:
+    """A read within one block. offset advances as the chunks arrive."""
+
+    file: OpenFile
+    offset: int
+    end: int
+    sparse: bool
+    chunks: list[bytes] = field(default_factory=list)
+    detours: int = 0  # referrals and failed relays
+
 
 class Reader:
     """Opens and reads files. It belongs to one event loop."""
@@ -68,6 +88,7 @@ class Reader:
         self._masters, self._transport = masters, masters.transport
         self.namespace = Namespace(masters)
         self._failed: dict[str, float] = {}
+        self._relays = Relays()
 
     def order(self, addresses: Sequence[str]) -> list[str]:
         """Returns addresses with those of recently failed workers last."""
@@ -134,34 +155,62 @@ class Reader:
 
     async def _read_piece(self, file: OpenFile, offset: int, end: int, sparse: bool) -> list[bytes]:
         """Reads a range within one block. After a failure, it continues at another worker."""
-        index, chunks, retry = offset // file.ref.block_size, [], Retry(self._masters.timeout)
+        wanted = _Range(file, offset, end, sparse)
+        index, retry = offset // file.ref.block_size, Retry(self._masters.timeout)
         while True:
             if not file.workers.get(index):
                 request = pb.RouteRead(file=file.ref, first=index, count=_ROUTE_BLOCKS)
                 file.follow((await self.namespace.read(route_read=request)).route)
             for address in self.order(file.workers[index]):
                 try:
-                    async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
-                        request = pb.ReadRequest(file=file.ref, offset=offset, length=end - offset, sparse=sparse)
-                        await stream.send_message(request, end=True)
-                        async for chunk in stream:
-                            data = chunk.data
-                            if chunk.offset != offset or google_crc32c.value(data) != chunk.crc32c:
-                                raise make_error("CORRUPTED", f"{address} sent a damaged chunk at offset {offset}")
-                            chunks.append(data)
-                            offset += len(data)
-                        await stream.recv_trailing_metadata()
-                    if offset == end:
-                        return chunks
-                    raise make_error("UNKNOWN", f"{address} ended the read at offset {offset} instead of {end}")
+                    await self._read_with_relays(address, wanted)
+                    return wanted.chunks
                 except ForebayError as e:
-                    if offset == end:
-                        return chunks
                     if e.kind not in FAILS_OVER and (file.ref.persisted or e.kind not in ("NOT_FOUND", "DATA_LOST")):
                         raise
                     self.avoid(address, failure := e)
             file.workers.pop(index, None)
             await retry.wait(failure)
+
+    async def _read_with_relays(self, address: str, wanted: _Range) -> None:
+        """Completes a read at a worker of its route, or at relays. Only errors of that worker are raised."""
+        sparse = wanted.sparse and wanted.end - wanted.offset < PAGE_BYTES
+        while wanted.offset < wanted.end:
+            if not wanted.file.may_broadcast or wanted.detours >= MAX_DETOURS:
+                await self._stream(address, wanted)
+            elif relay := self._relays.find(wanted.file.ref, wanted.offset, sparse):
+                try:
+                    await self._stream(relay, wanted, relayed=True)
+                except ForebayError:
+                    self._relays.fail(relay)
+            else:
+                await self._stream(address, wanted, reader=self._relays.describe())
+            wanted.detours += 1
+
+    async def _stream(self, address: str, wanted: _Range, reader: Message = None, relayed: bool = False) -> None:
+        """Makes one call, which completes the read, ends in a referral, or raises an error."""
+        ref, referred = wanted.file.ref, False
+        length = wanted.end - wanted.offset
+        request = pb.ReadRequest(file=ref, offset=wanted.offset, length=length, sparse=wanted.sparse, reader=reader, relayed=relayed)
+        try:
+            async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
+                await stream.send_message(request, end=True)
+                async for chunk in stream:
+                    data = chunk.data
+                    misplaced = chunk.offset != wanted.offset or len(data) > wanted.end - wanted.offset
+                    if misplaced or google_crc32c.value(data) != chunk.crc32c:
+                        raise make_error("CORRUPTED", f"{address} sent a damaged chunk at offset {wanted.offset}")
+                    if reader is not None and chunk.HasField("relay"):
+                        self._relays.accept(ref, wanted.offset, chunk.relay)
+                        referred = not data
+                    wanted.chunks.append(data)
+                    wanted.offset += len(data)
+                await stream.recv_trailing_metadata()
+        except ForebayError:
+            if wanted.offset < wanted.end:
+                raise
+        if wanted.offset < wanted.end and not referred:
+            raise make_error("UNKNOWN", f"{address} ended the read at offset {wanted.offset} instead of {wanted.end}")
 
     async def read_path(self, path: str, start: int | None = None, end: int | None = None) -> bytes:
         """Returns a slice of a file. If the file changes meanwhile, it reads the new version."""
@@ -182,12 +231,16 @@ class Reader:
         results: list[bytes | ForebayError | None] = [None] * len(paths)
         batches: dict[str, list[list[int]]] = defaultdict(lambda: [[]])
         sizes: dict[str, int] = defaultdict(int)
-        refs = {}
+        batched: dict[int, OpenFile] = {}
+        relayed: dict[int, OpenFile] = {}
         for i, file in enumerate(await self.open_many(paths, 1)):
             if isinstance(file, ForebayError):
                 results[i] = file
             elif 0 < file.ref.length <= min(_SMALL_BYTES, file.ref.block_size) and file.workers[0]:
-                address, refs[i] = self.order(file.workers[0])[0], file.ref
+                if file.may_broadcast and self._relays.find(file.ref, 0, sparse=False):
+                    relayed[i] = file
+                    continue
+                address, batched[i] = self.order(file.workers[0])[0], file
                 if len(batches[address][-1]) == _BATCH_FILES or sizes[address] + file.ref.length > _BATCH_BYTES:
                     batches[address].append([])
                     sizes[address] = 0
@@ -196,7 +249,8 @@ class Reader:
         limit = asyncio.Semaphore(_PIECES_AT_ONCE)
 
         async def read_batch(address: str, batch: list[int]) -> None:
-            request = pb.ReadFilesRequest(files=[refs[i] for i in batch])
+            reader = self._relays.describe() if all(batched[i].may_broadcast for i in batch) else None
+            request = pb.ReadFilesRequest(files=[batched[i].ref for i in batch], reader=reader)
             try:
                 async with limit:
                     response = await self._transport.unary(
@@ -206,14 +260,19 @@ class Reader:
                 return self.avoid(address, e)
             for i, reply in zip(batch, response.files, strict=True):
                 data = reply.data
-                if len(data) == refs[i].length and google_crc32c.value(data) == reply.crc32c:
+                if len(data) == batched[i].ref.length and google_crc32c.value(data) == reply.crc32c:
                     results[i] = data
+                if reply.HasField("relay"):
+                    self._relays.accept(batched[i].ref, 0, reply.relay)
 
         async def read_alone(i: int) -> bytes | ForebayError:
             if (done := results[i]) is not None:
                 return done
             try:
                 async with limit:
+                    if i in relayed:
+                        with suppress(ForebayError):  # The file may have changed since it was opened.
+                            return await self.read(relayed[i], 0, relayed[i].ref.length, sparse=False)
                     return await self.read_path(paths[i])
             except ForebayError as e:
                 return e

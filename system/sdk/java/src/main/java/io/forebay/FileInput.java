@@ -205,7 +205,10 @@ public final class FileInput extends InputStream {
     private long next; // the offset of the first byte that has not been received
     private ByteBuffer chunk = ByteBuffer.allocate(0);
     private Iterator<PlacedWorker> workers = Collections.emptyIterator();
-    private String address;
+    private String routed; // the worker of the route that is being tried, or null
+    private String address; // of call: routed, or a relay
+    private ReadRequest request; // of call
+    private int detours; // referrals and failed relays
     private BlockingClientCall<?, ReadResponse> call;
     private Cleaner.Cleanable cleanup; // of call
 
@@ -235,8 +238,8 @@ public final class FileInput extends InputStream {
 
     private void receiveWithFailover() throws IOException {
       Retry retry = new Retry(client.masters.timeout);
-      for (IOException failure = null; ; ) {
-        if (call == null && !workers.hasNext()) {
+      for (IOException failure = null; !chunk.hasRemaining(); ) {
+        if (routed == null && !workers.hasNext()) {
           if (failure != null) {
             retry.await(failure);
           }
@@ -244,9 +247,14 @@ public final class FileInput extends InputStream {
         }
         try {
           receive();
-          return;
         } catch (IOException e) {
           close();
+          if (request.getRelayed() && !Thread.currentThread().isInterrupted()) {
+            client.relays.fail(address);
+            detours++;
+            continue;
+          }
+          routed = null;
           if (ForebayException.is(e, "STALE")) { // Sync with the under store, so that the next open succeeds.
             client.lookup(status.getPath(), 0, true);
           }
@@ -258,17 +266,44 @@ public final class FileInput extends InputStream {
       }
     }
 
+    /** Calls the block's relay if there is one, and otherwise a worker of the route. */
+    private void begin() throws IOException {
+      if (routed == null) {
+        routed = workers.next().getAddress();
+      }
+      boolean mayBroadcast = ref().getPersisted() && status.getReplicationMax() == 0 && detours < Relays.MAX_DETOURS;
+      String relay = mayBroadcast ? client.relays.find(ref(), block) : null;
+      ReadRequest.Builder builder = ReadRequest.newBuilder().setFile(ref()).setOffset(next).setLength(end - next);
+      if (relay != null) {
+        builder.setRelayed(true);
+      } else if (mayBroadcast) {
+        builder.setReader(client.relays.describe());
+      }
+
+      request = builder.build();
+      address = relay == null ? routed : relay;
+      call = transport.worker(address).read(request);
+      cleanup = transport.track(this, call);
+    }
+
+    /** Receives a chunk, or a referral that ends the call. */
     private void receive() throws IOException {
       try {
         if (call == null) {
-          address = workers.next().getAddress();
-          call = transport.worker(address).read(ReadRequest.newBuilder().setFile(ref()).setOffset(next).setLength(end - next).build());
-          cleanup = transport.track(this, call);
+          begin();
         }
         ReadResponse response = call.read();
         if (response == null || response.getOffset() != next || response.getData().size() > end - next
             || FileOutput.checksum(response.getData()) != response.getCrc32C()) {
           throw ForebayException.of("CORRUPTED", status.getPath(), address + " sent a damaged chunk at offset " + next);
+        }
+        if (request.hasReader() && response.hasRelay()) {
+          client.relays.accept(ref(), block, response.getRelay());
+          if (response.getData().isEmpty()) {
+            detours++;
+            finish();
+            return;
+          }
         }
         chunk = response.getData().asReadOnlyByteBuffer().slice();
         next += chunk.remaining();

@@ -42,6 +42,7 @@ public final class ForebayClient implements Closeable {
   final Masters masters;
   final Namespace namespace;
   final Options options;
+  final Relays relays;
   final Set<FileOutput> writes = ConcurrentHashMap.newKeySet(); // those that have not ended
 
   /** Creates a client without contacting the cluster. The options must not change afterwards. */
@@ -49,6 +50,7 @@ public final class ForebayClient implements Closeable {
     this.options = options;
     masters = new Masters(options);
     namespace = new Namespace(masters);
+    relays = new Relays(options);
   }
 
   /** Executes GetStatus, and has the master follow all symbolic links. */

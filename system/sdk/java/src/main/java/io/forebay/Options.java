@@ -22,6 +22,8 @@ public final class Options {
   String token = environment("FOREBAY_TOKEN", "");
   String tokenFile = environment("FOREBAY_SECURITY_TOKENFILE", "");
   String cluster = environment("FOREBAY_SECURITY_CLUSTER", "");
+  String machine = environment("FOREBAY_LOCALITY_MACHINE", "");
+  String zone = environment("FOREBAY_LOCALITY_ZONE", "");
   String user = "";
   List<String> groups = List.of();
   Duration timeout = Duration.ofSeconds(30);
