@@ -140,6 +140,15 @@ type dataService struct {
 	w *Worker
 }
 
+// Check implements proto.DataServer. A repair drops extra copies without comparing them, because
+// each of the workers in a broadcast would read the file from the under store.
+func (s dataService) Check(ctx context.Context, q *proto.CheckRequest) (*proto.CheckResponse, error) {
+	if q.Drop && q.File != nil {
+		s.w.store.DropExtra(dfs.FileVersion{Inode: dfs.InodeID(q.File.Inode), Version: q.File.Version})
+	}
+	return s.Server.Check(ctx, q)
+}
+
 // GetMissRatioCurve implements proto.DataServer.
 func (s dataService) GetMissRatioCurve(
 	context.Context, *proto.GetMissRatioCurveRequest,

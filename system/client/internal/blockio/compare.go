@@ -1,12 +1,15 @@
 package blockio
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
+	"sync"
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -127,23 +130,54 @@ func (c *Client) CompareCached(
 		return 0, nil, err
 	}
 
-	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
-		stub, err := c.DataClient(w.Address)
+	var mu sync.Mutex // guards compared and wrong
+	compareAt := func(w *Worker) error {
+		response, err := c.compareAt(ctx, w, s, drop)
 		if err != nil {
-			return compared, wrong, err
+			return dfs.Wrap(err, op, string(s.Path))
 		}
 
-		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase+cachingTime(s.Length))
-		response, err := stub.Check(bounded, &pb.CheckRequest{File: refOf(s), Compare: true, Drop: drop})
-		cancel()
-		if err != nil {
-			return compared, wrong, dfs.Wrap(session.AtAddress(rpc.FromStatus(err), w.Address), op, string(s.Path))
-		}
-
+		mu.Lock()
+		defer mu.Unlock()
 		compared += response.ComparedBytes
 		if response.DifferentPages > 0 {
 			wrong = append(wrong, w.Address)
 		}
+		return nil
 	}
-	return compared, wrong, nil
+
+	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
+		if err := compareAt(w); err != nil {
+			return compared, wrong, err
+		}
+	}
+
+	// Any other worker may have an extra copy, of which the leader knows nothing.
+	others := host.NewGroup(c.core.Host, comparisonsAtOnce)
+	for i := 0; drop && err == nil && i < len(live.Workers()); i++ {
+		if w := &live.Workers()[i]; !slices.Contains(holders, w.ID) {
+			err = others.Go(ctx, "compare", func() error { return compareAt(w) })
+		}
+	}
+	err = cmp.Or(others.Wait(context.WithoutCancel(ctx)), err) // The calls observe ctx themselves.
+	return compared, wrong, err
+}
+
+// comparisonsAtOnce limits the concurrent calls for one file.
+const comparisonsAtOnce = 32
+
+func (c *Client) compareAt(ctx context.Context, w *Worker, s *dfs.FileStatus, drop bool) (*pb.CheckResponse, error) {
+	stub, err := c.DataClient(w.Address)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := c.core.Host.WithTimeout(ctx, cacheBase+cachingTime(s.Length))
+	defer cancel()
+
+	response, err := stub.Check(ctx, &pb.CheckRequest{File: refOf(s), Compare: true, Drop: drop})
+	if err != nil {
+		return nil, session.AtAddress(rpc.FromStatus(err), w.Address)
+	}
+	return response, nil
 }
