@@ -41,8 +41,8 @@ type Config struct {
 	Identity dfs.Identity
 	// Name identifies the client in listings of sessions and locks.
 	Name string
-	// Machine and Zone say where the client runs, so that data in demand is served by a nearby
-	// worker. The defaults are FOREBAY_LOCALITY_MACHINE and FOREBAY_LOCALITY_ZONE. Without those,
+	// Machine and Zone say where the client runs, so that data in demand is served from
+	// there. The defaults are FOREBAY_LOCALITY_MACHINE and FOREBAY_LOCALITY_ZONE. Without those,
 	// the machine is that of the workers in the same network namespace.
 	Machine, Zone string
 	// Timeout limits operations whose context has no deadline. The default is 30 s.

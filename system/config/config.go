@@ -59,7 +59,7 @@ type Tracing struct {
 	Sample   float64 `yaml:"sample" doc:"fraction of commands and gateway requests to trace, unless the caller has decided"`
 }
 
-// Locality says where a worker or client runs, so that data in demand is served from nearby.
+// Locality says where a worker or client runs, so that data in demand is served from there.
 type Locality struct {
 	Machine string `yaml:"machine" doc:"name that the workers and clients of one machine share; by default derived from the kernel's boot ID and the network namespace"`
 	Zone    string `yaml:"zone" doc:"availability zone or other group of machines within which traffic should stay"`

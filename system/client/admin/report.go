@@ -54,6 +54,8 @@ type Report struct {
 type WorkerReport struct {
 	ID            string      `json:"id"`
 	Address       string      `json:"address"`
+	Machine       string      `json:"machine,omitempty"`
+	Zone          string      `json:"zone,omitempty"`
 	State         WorkerState `json:"state"`
 	Blocks        int64       `json:"blocks"`
 	UsedBytes     int64       `json:"usedBytes"`
@@ -119,6 +121,7 @@ func (m *Masters) Report(ctx context.Context) (*Report, error) {
 	for _, w := range r.Workers {
 		worker := WorkerReport{
 			ID: w.Id, Address: w.Address, State: StateOf(w.Live, w.Registered, w.Decommissioning), Blocks: w.Blocks,
+			Machine: w.Machine, Zone: w.Zone,
 		}
 		if w.LastHeartbeat != 0 {
 			worker.LastHeartbeat = time.Unix(0, w.LastHeartbeat).UTC()

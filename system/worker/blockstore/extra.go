@@ -213,9 +213,9 @@ func (ix *memIndex) oldestExtra(sh *share, tierIndex int) (dfs.BlockID, bool) {
 	return sh.usage.first(tierIndex, extraCopies, ix.evictable)
 }
 
-// surplusExtra returns an extra copy that goes before all other data of the shares, if any. The
+// excessExtra returns an extra copy that goes before all other data of the shares, if any. The
 // first share is the one that has to give up space. The caller must hold mu.
-func (ix *memIndex) surplusExtra(shares []*share, tierIndex int) (dfs.BlockID, bool) {
+func (ix *memIndex) excessExtra(shares []*share, tierIndex int) (dfs.BlockID, bool) {
 	total := ix.counters.ExtraBytes.Load()
 	if total == 0 {
 		return dfs.BlockID{}, false

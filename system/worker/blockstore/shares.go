@@ -91,7 +91,7 @@ type shareSet struct {
 	cursor       dfs.FileVersion
 	packedCursor slots.Slot
 	generation   uint64 // counts the calls of startReassigning
-	// staleHeaders lists the files whose directory, share or extra copies have changed only in memory.
+	// staleHeaders lists the files whose directory, share or extra copies have unsaved changes.
 	staleHeaders []*file
 }
 

@@ -69,7 +69,7 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 // Unless the need is urgent, it spares the fifth kind and, while there is a plan, the fourth: the
 // plan will soon have finished with more blocks. The caller must hold mu.
 func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.BlockID, bool) {
-	if key, ok := ix.surplusExtra(shares, tierIndex); ok {
+	if key, ok := ix.excessExtra(shares, tierIndex); ok {
 		return key, true
 	}
 

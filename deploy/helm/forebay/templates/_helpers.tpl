@@ -212,6 +212,19 @@ newer one. With a third element, it comes from the ConfigMap, and follows upgrad
 {{- end }}
 {{- end }}
 
+{{/*
+The variables that say where a pod runs. The pods of a node have different network namespaces, so
+by default they would count as different machines.
+*/}}
+{{- define "forebay.locality" -}}
+- name: FOREBAY_LOCALITY_MACHINE
+  valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+{{- if not (dig "locality" "zone" "" .Values.config) }}
+- name: FOREBAY_LOCALITY_ZONE
+  valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+{{- end }}
+{{- end }}
+
 {{- define "forebay.scheme" -}}
 {{ ternary "http" "https" .Values.insecure }}
 {{- end }}

@@ -87,6 +87,7 @@ spec:
             - --kubelet-dir={{ $csi.kubeletDir }}
             - --single-process-oom-kill
           env:
+            {{- include "forebay.locality" . | nindent 12 }}
             {{- include "forebay.env" (list $mounter.env) | nindent 12 }}
           # Fails while a volume's mount is dead or hangs. The pod's events name the volume.
           readinessProbe:

@@ -56,6 +56,7 @@ spec:
           {{- include "forebay.image" . | nindent 10 }}
           args: [gateway]
           env:
+            {{- include "forebay.locality" . | nindent 12 }}
             {{- include "forebay.env" (list $values.env) | nindent 12 }}
           ports:
             - {name: s3, containerPort: 20008}

@@ -46,6 +46,7 @@ spec:
           env:
             - name: FOREBAY_WORKER_ADVERTISE
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
+            {{- include "forebay.locality" . | nindent 12 }}
             {{- include "forebay.env" (list .Values.stores.env $values.env) | nindent 12 }}
           envFrom: {{ toJson .Values.stores.envFrom }}
           ports:

@@ -368,7 +368,7 @@ func workerFromProto(info *pb.WorkerInfo) Worker {
 	w := Worker{
 		ID: dfs.WorkerID(info.Id), Address: info.Address, Live: info.Live, Registered: info.Registered,
 		LastHeartbeat: time.Unix(0, info.LastHeartbeat), Started: time.Unix(0, info.Started), Version: info.Version,
-		Blocks: info.Blocks, Decommissioning: info.Decommissioning,
+		Blocks: info.Blocks, Decommissioning: info.Decommissioning, Machine: info.Machine, Zone: info.Zone,
 	}
 
 	for _, t := range info.Tiers {

@@ -1,6 +1,7 @@
 package servercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -28,6 +29,8 @@ func workerCommands(con *console.Console, dialer *connection.Dialer, h host.Host
 type workerInfo struct {
 	ID            string            `json:"id"`
 	Address       string            `json:"address"`
+	Machine       string            `json:"machine,omitempty"`
+	Zone          string            `json:"zone,omitempty"`
 	State         admin.WorkerState `json:"state"`
 	Blocks        int64             `json:"blocks"`
 	UsedBytes     int64             `json:"usedBytes"`
@@ -58,7 +61,7 @@ func DescribeWorker(w *admin.Worker, decommission *pb.DecommissioningWorker) wor
 	info := workerInfo{
 		ID: string(w.ID), Address: w.Address, State: admin.StateOf(w.Live, w.Registered, false), Blocks: w.Blocks,
 		UsedBytes: w.UsedBytes(), CapacityBytes: w.CapacityBytes(), LastHeartbeat: w.LastHeartbeat.UTC(),
-		Version: w.Version,
+		Version: w.Version, Machine: w.Machine, Zone: w.Zone,
 	}
 
 	if decommission == nil {
@@ -103,7 +106,7 @@ func (l *decommissionInfo) WaitsFor() string {
 
 // workerColumns is the format of a row in the worker list. The first two columns fit a UUID and an
 // IPv4 address with a port. Longer values are not truncated.
-const workerColumns = "%-36v  %-21v  %-15v  %-7v  %-9v  %-9v  %-14v  %v\n"
+const workerColumns = "%-36v  %-21v  %-15v  %-7v  %-9v  %-9v  %-14v  %-14v  %v\n"
 
 func workerListCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	return &cobra.Command{
@@ -125,7 +128,7 @@ func workerListCommand(con *console.Console, dialer *connection.Dialer, h host.H
 
 			if !con.AsJSON() {
 				con.Printf(workerColumns, "ID", "ADDRESS", "STATE", "BLOCKS", "USED", "CAPACITY",
-					"LAST HEARTBEAT", "WAITING FOR")
+					"LAST HEARTBEAT", "ZONE", "WAITING FOR")
 			}
 
 			for i := range workers {
@@ -135,7 +138,7 @@ func workerListCommand(con *console.Console, dialer *connection.Dialer, h host.H
 						info.Blocks,
 						console.BytesText(info.UsedBytes, true),
 						console.BytesText(info.CapacityBytes, true), console.Ago(h, workers[i].LastHeartbeat),
-						console.Escape(info.Decommission.WaitsFor()))
+						console.Escape(cmp.Or(info.Zone, "-")), console.Escape(info.Decommission.WaitsFor()))
 				}); err != nil {
 					return err
 				}
