@@ -103,7 +103,7 @@ func TestChoiceOfRelay(t *testing.T) {
 	}
 
 	ring := placement.NewRing(workers)
-	root := New(host.Real{}, Config{
+	root := New(&host.Real{}, Config{
 		Address: "a1", Machine: "a1", Zone: "a", Ring: func(context.Context) *placement.Ring { return ring },
 	})
 	refer := func(id uint64, machine string, failed ...string) string {
