@@ -12,6 +12,9 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/workloads"
 	"github.com/forebay/forebay/workloads/content"
 )
 
@@ -310,5 +313,92 @@ func TestHotSmallFile(t *testing.T) {
 		if r := a.load(6, nil); r.fromPeers != wantCopies || r.store != 1 {
 			t.Errorf("%d reads each: want %v extra copies", reads, wantCopies)
 		}
+	}
+}
+
+// TestOpposedTrees makes two workers each other's parent, as two roots with different lists could.
+// Neither may wait for the other.
+func TestOpposedTrees(t *testing.T) {
+	a := newAudience(t, Config{Workers: 3}, true)
+	a.publish(1 << 20)
+	a.read = func(ctx context.Context, _ int, f *client.File) error {
+		s := f.Status()
+		file := &proto.FileRef{
+			Inode: uint64(s.ID), Version: s.Version, Length: s.Length, BlockSize: s.BlockSize,
+			MountId: uint64(s.MountID), UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: true,
+		}
+
+		return workloads.Parallel(ctx, a.nodes[0], 2, 2, func(ctx context.Context, i int) error {
+			conn, err := a.nodes[0].Dial(a.c.WorkerAddress(1 + i))
+			if err != nil {
+				return err
+			}
+
+			stream, err := proto.NewDataClient(conn).ReadForPeer(ctx, &proto.ReadForPeerRequest{
+				File: file, Length: s.Length, Ancestors: []string{a.c.WorkerAddress(2 - i), a.c.WorkerAddress(0)},
+			})
+			if err == nil {
+				_, err = stream.Recv()
+			}
+			return err
+		})
+	}
+
+	if r := a.load(1, nil); r.slowest > time.Second || r.peerFailures > 0 || r.store != 1 {
+		t.Error("want both reads to end at once, with one copy from the store")
+	}
+}
+
+// TestBroadcastInFullCaches checks that a model gets into full caches, and that its extra copies
+// leave first once it is no longer read.
+func TestBroadcastInFullCaches(t *testing.T) {
+	const workers = 4
+	a := newAudience(t, Config{Workers: workers, WorkerBytes: 32 << 20}, true)
+	fill := func(files int) {
+		for range files {
+			a.publish(2 << 20)
+			a.step("fill", func(ctx context.Context) error {
+				_, err := a.client.ReadFile(ctx, a.path)
+				return err
+			})
+		}
+	}
+
+	fill(90)
+	a.publish(10 << 20)
+	first, second := a.load(workers, nil), a.load(workers, nil)
+	if first.store != 1 || second.store+second.fromPeers > 0 {
+		t.Error("want one copy from the store, which all workers keep")
+	}
+
+	a.advance(time.Minute)
+	fill(30)
+	for i := range workers {
+		if extra := a.c.Worker(i).Store().Counters.ExtraBytes.Load(); extra > 0 {
+			t.Errorf("worker %d still has %d bytes of extra copies", i, extra)
+		}
+	}
+}
+
+// TestBroadcastOfReplacedObject checks that readers learn of a replaced object through the tree, and
+// that no relay counts as failed for it.
+func TestBroadcastOfReplacedObject(t *testing.T) {
+	a := newAudience(t, Config{Workers: 12}, true)
+	a.publish(60 << 20)
+	a.read = func(_ context.Context, _ int, f *client.File) error {
+		if err := verifyModel(f, 0, a.size); !dfs.IsKind(err, dfs.Stale) {
+			return fmt.Errorf("got %v, want Stale", err)
+		}
+		return nil
+	}
+
+	r := a.load(12, func() {
+		a.advance(80 * time.Millisecond)
+		if err := a.c.Store.Put(a.path[1:], modelContent+1, a.size); err != nil {
+			t.Fatal(err)
+		}
+	})
+	if r.fromPeers == 0 || r.peerFailures > 0 {
+		t.Error("want a broadcast without failures of peers")
 	}
 }
