@@ -151,7 +151,7 @@ test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker 
 	  $(RACE) -tags pebblegozstd,e2e -run "$$(.ci/concurrent $(CONCURRENT))" -skip "$$(.ci/tagged e2e tests fuse)" $(CONCURRENT:%=./%/...) || code=1; \
 	  ! grep -rh '' $(RACES) && exit $$code
 
-INTEGRATION := $(addprefix test-,python s3 programs minio snapshots ufs webhdfs rest web java spark trino security metrics \
+INTEGRATION := $(addprefix test-,python s3 programs minio snapshots ufs huggingface webhdfs rest web java spark trino security metrics \
   csi chart packages vm pjdfstest peers)
 
 test-integration: ## Run all suites below. Each installs what it can, and fails if something is missing.
@@ -207,6 +207,11 @@ test-snapshots: ## Read dataset snapshots of a changed MinIO bucket through ever
 test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
 	$(INSTALL)/stores $(BIN)/stores
 	FOREBAY_STORES=$(BIN)/stores $(SUITE) $(call tagged,integration,./system/ufs/drivers)
+
+test-huggingface: ## Load a model from huggingface.co with transformers, through a FUSE mount. Needs root and micromamba, and downloads 1 GB.
+	$(INSTALL)/debian fuse3
+	$(INSTALL)/transformers $(BIN)/transformers
+	FOREBAY_TRANSFORMERS=$(BIN)/transformers/bin/python $(SUITE) ./cmd/forebay -run TestHuggingFace
 
 test-security: ## Attack real clusters, and run the security guide. Needs root. UPDATE=1 rewrites the permissions page.
 	$(INSTALL)/debian iproute2

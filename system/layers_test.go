@@ -31,7 +31,7 @@ var layers = [][]string{
 		"system/ufs/objectstore", "system/ufs/hdfs", "system/ufs/mem", "system/ufs/synthetic", "system/ufs/inventory",
 		"system/worker/tier", "system/master/internal/namespace",
 		"system/master/inodestore/inodestoretest"},
-	{"system/ufs/s3", "system/ufs/gcs", "system/ufs/azure", "system/ufs/swift", "system/ufs/ufstest"},
+	{"system/ufs/s3", "system/ufs/gcs", "system/ufs/azure", "system/ufs/swift", "system/ufs/hf", "system/ufs/ufstest"},
 	{"system/ufs/drivers", "system/ufs/probe", "system/worker/blockstore", "system/worker/prepared",
 		"system/master/internal/metasync"},
 	// The components of a leading master.

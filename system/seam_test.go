@@ -45,6 +45,7 @@ var exempt = map[string]string{
 	"system/ufs/azure":          "it wraps Microsoft's SDK",
 	"system/ufs/gcs":            "it wraps Google's client",
 	"system/ufs/swift":          "it wraps ncw/swift",
+	"system/ufs/hf":             "it uses net/http, and reads the user's token file",
 	"system/ufs/hdfs":           "it wraps colinmarc/hdfs",
 	"system/ufs/drivers":        "it reads the files that the options of those drivers refer to",
 	"fuse":                      "it connects a file system to the real kernel",

@@ -96,7 +96,8 @@ func TestQuickStart(t *testing.T) {
 	address := fmt.Sprint("127.0.0.1:", port)
 	local := strings.NewReplacer("/tmp/", m.dir+"/", "/home/ana", m.dir, "127.0.0.1:19900", address,
 		"forebay-lab store", testenv.Lab(t)+" store --listen "+address)
-	transcript := local.Replace(strings.Join(codeBlocks(t, "../../README.md", "console"), ""))
+	blocks := codeBlocks(t, "../../README.md", "console")[1:] // TestHuggingFaceQuickStart runs the first.
+	transcript := local.Replace(strings.Join(blocks, ""))
 
 	sh := m.shell(".")
 	var fetched []int64 // the bytes that each timed read got from the store

@@ -39,8 +39,12 @@ func (o *storeOpener) open(
 	if err := o.allowed.Check(uri, options); err != nil {
 		return nil, err
 	}
-	if marked, _ := strconv.ParseBool(options[ufs.OptionServerAuth]); !marked &&
-		drivers.UsesServerCredentials(uri, options) {
+	if marked, _ := strconv.ParseBool(options[ufs.OptionServerAuth]); marked {
+		return o.openUnchecked(ctx, mount, uri, options)
+	}
+
+	options, ok := drivers.WithoutServerCredentials(uri, options)
+	if !ok {
 		return nil, dfs.Errorf(dfs.PermissionDenied, "open under store", config.MaskURI(uri), "it has no credentials: "+
 			"give them as options, or add --option %s=true to use those of the masters and workers",
 			ufs.OptionServerAuth)

@@ -40,7 +40,7 @@ func Location(uri string, options map[string]string) string {
 		if decoded, err := url.PathUnescape(strings.TrimPrefix(rest, "localhost")); isURI && err == nil {
 			rest = decoded
 		}
-	case "s3", "gs":
+	case "s3", "gs", "hf":
 		rest = server("endpoint") + "/" + rest
 	case "az":
 		rest = cmp.Or(server("endpoint"), options["account"]) + "/" + rest

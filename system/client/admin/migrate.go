@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // MigrationSuffix is appended to the path of an under-store mount to name the temporary mount of a
@@ -150,7 +151,7 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 
 		next = &Mount{
 			Path: staging, URI: m.URI, Options: m.Options, ReadOnly: true,
-			Shared: old.Shared, SyncInterval: old.SyncInterval,
+			Shared: old.Shared, SyncInterval: syncIntervalAfter(old),
 		}
 		err = For(c).Mount(ctx, *next)
 	case next.URI != m.URI:
@@ -235,4 +236,13 @@ func changeMountWhenDrained(
 			return err
 		}
 	}
+}
+
+// syncIntervalAfter returns the sync interval for the store that replaces old. A commit needs no
+// syncs, but its copy can change.
+func syncIntervalAfter(old *Mount) time.Duration {
+	if old.Options[ufs.OptionCommit] != "" {
+		return dfs.SyncAuto
+	}
+	return old.SyncInterval
 }

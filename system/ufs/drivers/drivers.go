@@ -6,6 +6,7 @@
 //	az://container/prefix
 //	swift://container/prefix
 //	hdfs://service/path
+//	hf://org/name         a commit of a repository on the Hugging Face hub; see package hf
 //	synthetic://FILES     a generated, read-only tree for scale tests; see package synthetic
 //	mem://name            for tests and the simulator
 //
@@ -25,6 +26,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/azure"
 	"github.com/forebay/forebay/system/ufs/gcs"
 	"github.com/forebay/forebay/system/ufs/hdfs"
+	"github.com/forebay/forebay/system/ufs/hf"
 	"github.com/forebay/forebay/system/ufs/local"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/s3"
@@ -37,7 +39,7 @@ const op = "open under store"
 // remoteDrivers maps the URI scheme of each remote store to its driver's Open function, whose
 // string arguments are the URI's authority and path.
 var remoteDrivers = map[string]func(context.Context, host.Host, string, string, map[string]string) (ufs.Store, error){
-	"s3": s3.Open, "gs": gcs.Open, "az": azure.Open, "swift": swift.Open, "hdfs": hdfs.Open,
+	"s3": s3.Open, "gs": gcs.Open, "az": azure.Open, "swift": swift.Open, "hdfs": hdfs.Open, "hf": hf.Open,
 }
 
 // Drivers is a set of drivers. The zero value has the production drivers.
@@ -82,7 +84,7 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 	}
 
 	return nil, dfs.Errorf(dfs.InvalidArgument, op, uri,
-		"no driver for %q: use /path, or a URI that begins with file, s3, gs, az, swift or hdfs", scheme)
+		"no driver for %q: use /path, or a URI that begins with file, s3, gs, az, swift, hdfs or hf", scheme)
 }
 
 // openLocal opens a directory store. It uses a plain path as it is and percent-decodes the path of
@@ -111,9 +113,11 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 // openRemote opens a remote store. Its options may refer to files and environment variables.
 func openRemote(ctx context.Context, h host.Host, scheme, rest string, options map[string]string) (ufs.Store, error) {
 	authority, path, _ := strings.Cut(rest, "/")
-	if strings.Contains(authority, "@") {
+	switch {
+	case scheme == "hf": // Its driver checks the URI, in which "@" precedes a revision.
+	case strings.Contains(authority, "@"):
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, scheme+"://", "give accounts and credentials as options")
-	} else if authority == "" && scheme != "hdfs" {
+	case authority == "" && scheme != "hdfs":
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, scheme+"://"+rest, "want %s://bucket/prefix", scheme)
 	}
 

@@ -1,6 +1,7 @@
 package drivers
 
 import (
+	"maps"
 	"net/url"
 	"path"
 	"path/filepath"
@@ -20,7 +21,7 @@ import (
 type AllowList []string
 
 // RemoteStores allows all remote stores at their standard endpoints, and no directories.
-var RemoteStores = AllowList{"s3://", "gs://", "az://", "swift://", "hdfs://"}
+var RemoteStores = AllowList{"s3://", "gs://", "az://", "swift://", "hdfs://", "hf://"}
 
 // Check returns PermissionDenied unless the store may be mounted. It resolves symbolic links in the
 // paths of directories.
@@ -89,6 +90,7 @@ var ownCredentialOptions = map[string][]string{
 	"gs":    {"credentials"},
 	"az":    {"account_key", "sas_token", "connection_string"},
 	"swift": {"auth_url"},
+	"hf":    {"token"},
 }
 
 // UsesServerCredentials reports whether opening a store would use the credentials of the process.
@@ -101,4 +103,21 @@ func UsesServerCredentials(uri string, options map[string]string) bool {
 	return names != nil && !slices.ContainsFunc(names, func(name string) bool {
 		return options[name]+options[name+ufs.FileSuffix]+options[name+ufs.EnvSuffix] != ""
 	})
+}
+
+// WithoutServerCredentials returns options with which a store does not use the credentials of the
+// process. It reports false if the store needs them. Only the Hugging Face hub, where most
+// repositories are public, is read anonymously without being told to.
+func WithoutServerCredentials(uri string, options map[string]string) (map[string]string, bool) {
+	if !UsesServerCredentials(uri, options) {
+		return options, true
+	}
+	if scheme, _, _ := ufs.SplitURI(uri); scheme != "hf" {
+		return nil, false
+	}
+
+	anonymous := map[string]string{}
+	maps.Copy(anonymous, options)
+	anonymous["anonymous"] = "true"
+	return anonymous, true
 }

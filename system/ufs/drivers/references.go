@@ -29,7 +29,7 @@ var referable = []string{
 	"access_key", "account_key", "application_credential_id", "application_credential_secret", "ca",
 	"connection_string",
 	"credentials", "external_id", "keytab", "password", "sas_token", "secret_key", "session_token",
-	"web_identity_token",
+	"token", "web_identity_token",
 }
 
 // resolve replaces each option NAME_file or NAME_env with the option NAME, whose value is the

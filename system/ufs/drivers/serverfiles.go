@@ -5,6 +5,8 @@ import (
 	"os"
 	"os/user"
 	"path/filepath"
+
+	"github.com/forebay/forebay/system/ufs/hf"
 )
 
 // serverCredentialFiles returns the files from which a driver's SDK may take the credentials of
@@ -21,6 +23,8 @@ func serverCredentialFiles(scheme string) []string {
 	case "gs":
 		login := filepath.Join(home, ".config/gcloud/application_default_credentials.json")
 		return []string{cmp.Or(os.Getenv("GOOGLE_APPLICATION_CREDENTIALS"), login)}
+	case "hf":
+		return []string{hf.TokenFile()}
 	case "az":
 		if path := os.Getenv("AZURE_CLIENT_CERTIFICATE_PATH"); path != "" {
 			return []string{path}

@@ -37,12 +37,15 @@ type Access struct {
 	Public bool
 	// POSIX means that the store has owners and modes.
 	POSIX bool
+	// Commit is the commit of a ufs.Immutable store, and empty for other stores.
+	Commit string
 }
 
 // userSettings lists the options and variables that decide which store a URI leads to, besides
 // those that ufs.Location uses, and those that decide who opens it. Variables are in upper case.
 var userSettings = map[string]struct{ location, principal []string }{
 	"gs": {principal: []string{"credentials", "impersonate"}},
+	"hf": {location: []string{"HF_ENDPOINT"}, principal: []string{"token", "HF_TOKEN"}},
 	"az": {
 		location: []string{"AZURE_STORAGE_ACCOUNT"},
 		principal: []string{
@@ -142,6 +145,7 @@ func (s *UserStore) SetPublic() {
 
 // Check finds the user's credentials and opens the store once. If there are none and the store is
 // public, Check calls SetPublic. An error names the endpoint and the credentials that were tried.
+// If only the store fails, the result still describes the credentials.
 func (s *UserStore) Check(ctx context.Context, h host.Host) (Access, error) {
 	principal, err := s.principal(ctx)
 	if err != nil {
@@ -153,22 +157,19 @@ func (s *UserStore) Check(ctx context.Context, h host.Host) (Access, error) {
 		s.SetPublic()
 	}
 
-	id, posix, err := s.probe(ctx, h)
+	err = s.probe(ctx, h, &access)
 	if err != nil && s.mayLackCredentials(err) {
 		public := &UserStore{URI: s.URI, Options: maps.Clone(s.Options)}
 		public.SetPublic()
-		if _, _, publicErr := public.probe(ctx, h); publicErr == nil {
+		if public.probe(ctx, h, &Access{}) == nil {
 			s.SetPublic()
 			return Access{Public: true}, nil
 		}
 	}
 
 	if err != nil {
-		return Access{}, s.explain(err, access)
+		return access, s.explain(err, access)
 	}
-
-	access.Principal += id
-	access.POSIX = posix
 	return access, nil
 }
 
@@ -211,19 +212,27 @@ func (s *UserStore) mayLackCredentials(err error) bool {
 	return len(given) == 0 && strings.Join(readServerFiles(serverCredentialFiles(scheme)), "") == ""
 }
 
-// probe opens the store, which for a bucket costs one listing. It returns the store's ID, if any,
-// and whether the store has owners and modes.
-func (s *UserStore) probe(ctx context.Context, h host.Host) (id string, posix bool, err error) {
+// probe opens the store, which for a bucket costs one listing, and adds what it finds to access.
+func (s *UserStore) probe(ctx context.Context, h host.Host, access *Access) error {
 	store, err := Open(ctx, h, s.URI, s.Options)
 	if err != nil {
-		return "", false, err
+		return err
 	}
 	defer store.Close()
 
-	if identifier, ok := ufs.As[ufs.Identifier](store); ok {
-		id, err = identifier.ID(ctx)
+	access.POSIX = ufs.IsPOSIX(store)
+	if immutable, ok := ufs.As[ufs.Immutable](store); ok {
+		access.Commit = immutable.Commit()
 	}
-	return id, ufs.IsPOSIX(store), err
+
+	if identifier, ok := ufs.As[ufs.Identifier](store); ok {
+		id, err := identifier.ID(ctx)
+		if err != nil {
+			return err
+		}
+		access.Principal += id
+	}
+	return nil
 }
 
 // explain adds to an error of probe what the user did not type, and so may not know.

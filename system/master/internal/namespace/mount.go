@@ -162,6 +162,9 @@ func (e *Evaluator) ChangeMount(
 		if m == nil {
 			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
 		}
+		if !readOnly && m.Options[ufs.OptionCommit] != "" {
+			return ufs.ErrImmutable(what, string(p))
+		}
 
 		changed := *m
 		changed.ReadOnly = readOnly

@@ -79,7 +79,7 @@ func (c *call) seal(options map[string]string) map[string]string {
 
 // inspectStore verifies that m's store can be opened with m's options, and returns the store's
 // root. It sets m.POSIX and m.Symlinks. If the store has an ID and m.Options has no
-// ufs.OptionStoreID yet, it adds that option.
+// ufs.OptionStoreID yet, it adds that option. It also records the commit of a ufs.Immutable store.
 func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry, error) {
 	const op = "inspect under store"
 	if follows, _ := strconv.ParseBool(m.Options[ufs.OptionFollowSymlinks]); follows && !m.ReadOnly {
@@ -119,12 +119,46 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 		if err != nil {
 			return root, dfs.Wrap(ufs.FinalError(err), op, m.URI)
 		}
-		options := map[string]string{}
-		maps.Copy(options, m.Options)
-		options[ufs.OptionStoreID] = id
-		m.Options = options
+		addOption(m, ufs.OptionStoreID, id)
+	}
+
+	if immutable, ok := ufs.As[ufs.Immutable](store); ok {
+		addOption(m, ufs.OptionCommit, immutable.Commit())
+		m.ReadOnly = true
+		setSyncInterval(m, m.SyncInterval)
 	}
 	return root, nil
+}
+
+// addOption sets an option in a copy of m.Options, which may be shared or nil.
+func addOption(m *mounttable.Mount, name, value string) {
+	options := map[string]string{}
+	maps.Copy(options, m.Options)
+	options[name] = value
+	m.Options = options
+}
+
+// setSyncInterval sets m.SyncInterval. A commit never changes, so by default it is not revalidated.
+func setSyncInterval(m *mounttable.Mount, interval time.Duration) {
+	if interval == dfs.SyncAuto && m.Options[ufs.OptionCommit] != "" {
+		interval = dfs.SyncNever
+	}
+	m.SyncInterval = interval
+}
+
+// checkImmutableUpdate refuses to make the mount of a commit writable, or to change its commit.
+// Readers would see files of both commits.
+func checkImmutableUpdate(op string, old, updated *mounttable.Mount) error {
+	switch commit := old.Options[ufs.OptionCommit]; {
+	case commit == "":
+		return nil
+	case updated.Options[ufs.OptionCommit] != commit:
+		return dfs.Errorf(dfs.InvalidArgument, op, string(old.Path),
+			"a mount keeps its commit: mount the other revision at another path, or unmount this one first")
+	case !updated.ReadOnly:
+		return ufs.ErrImmutable(op, string(old.Path))
+	}
+	return nil
 }
 
 // updateMount changes the settings of the mount at p in place, keeping its metadata and cached
@@ -183,13 +217,17 @@ func updateMount(
 	}
 
 	if u.SyncInterval != nil {
-		m.SyncInterval = time.Duration(*u.SyncInterval)
+		setSyncInterval(&m, time.Duration(*u.SyncInterval))
 	}
 	if u.ReadOnly != nil {
 		m.ReadOnly = *u.ReadOnly
 	}
 	if u.Shared != nil {
 		m.Shared = *u.Shared
+	}
+
+	if err := checkImmutableUpdate(op, old, &m); err != nil {
+		return nil, err
 	}
 
 	if !maps.Equal(m.Options, old.Options) || (old.ReadOnly && !m.ReadOnly) {

@@ -64,6 +64,11 @@ type Record struct {
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
 	Stuck string `json:"stuck,omitempty"`
 
+	// Commit is the commit that the cached files belong to, if the store is a repository.
+	Commit string `json:"commit,omitempty"`
+	// Outage is the reason why this FUSE mount could not check whether Commit is current, if any.
+	Outage string `json:"outage,omitempty"`
+
 	// Snapshot and Digest describe the dataset snapshot that is mounted, if any.
 	Snapshot dfs.Path `json:"snapshot,omitempty"`
 	Digest   string   `json:"digest,omitempty"`
@@ -90,6 +95,8 @@ type Request struct {
 	// Resuming asks for the directory that a crashed process had for this FUSE mount. Claim returns
 	// NotFound if there is none.
 	Resuming bool
+	// NeedsCommit asks for a directory that has a Record.Commit. Claim returns NotFound otherwise.
+	NeedsCommit bool
 }
 
 // Claim locks a directory for a FUSE mount, and creates it if necessary. Only this user can enter
@@ -99,6 +106,12 @@ type Request struct {
 // that are not in the store yet. If a directory's process is starting or stopping, Claim waits for
 // it, so that a mount right after an unmount gets the same cache.
 func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
+	if r.NeedsCommit && !slices.ContainsFunc(list(r.Root), func(d *Dir) bool {
+		return d.Record.Store == r.Store && d.Record.Commit != ""
+	}) {
+		return nil, errNoCommit(r) // Do not create the root, or wait for another process.
+	}
+
 	if err := MakeRoot(r.Root); err != nil {
 		return nil, err
 	}
@@ -118,6 +131,10 @@ func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
 			return nil, dfs.Wrap(err, "wait for the cache", r.Root)
 		}
 	}
+}
+
+func errNoCommit(r Request) error {
+	return dfs.Errorf(dfs.NotFound, "find the cache of", r.Store, "no commit is cached")
 }
 
 // MakeRoot creates the directory that holds all caches. It refuses one that another user controls.
@@ -172,6 +189,10 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		return nil, dfs.Errorf(dfs.NotFound, "resume", r.MountPoint,
 			"its cache is gone, or the settings now lead to another store: the FUSE mount must be recreated")
 	}
+	if r.NeedsCommit && (d == nil || d.Record.Commit == "") {
+		return nil, errNoCommit(r)
+	}
+
 	if d == nil {
 		d = &Dir{Path: unusedPath(prefix, candidates)}
 	}

@@ -75,12 +75,19 @@ func StoreOptions(path dfs.Path, options []string) (map[string]string, error) {
 // CheckStoreURI refuses a URI that may contain credentials, without repeating it.
 func CheckStoreURI(uri string) error {
 	scheme, rest, _ := strings.Cut(uri, "://")
+	if name, revision, _ := strings.Cut(rest, "@"); scheme == "hf" && !credentialsAsName.MatchString(name) {
+		rest = name + "/" + revision
+	}
+
 	if scheme != "file" && scheme != "synthetic" && credentialsInURI.MatchString(rest) {
 		return dfs.Errorf(dfs.InvalidArgument, "read the URI", scheme+"://...",
 			"pass credentials and other options with -O, not in the URI")
 	}
 	return nil
 }
+
+// credentialsAsName matches a password or a token in place of the name in hf://NAME@REVISION.
+var credentialsAsName = regexp.MustCompile(`:|^hf_\w+$`)
 
 // credentialsInURI matches a user, a password that may contain slashes, or a query.
 var credentialsInURI = regexp.MustCompile(`^[^/]*@|^[^/:]*:\d*[^/\d,].*@|\?[\w-]+=`)

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // mountCommand returns the fs mount command. It does not validate -O options; the under-store
@@ -30,11 +31,15 @@ sees at the same path. docs/guide/stores lists the options of each store, and 'f
 them. An option NAME_file or NAME_env takes its value from a file or variable on each server.
 -O @FILE reads lines such as secret_key=... from a local file, which keeps them off the command line.
 
+URI may also be hf://[datasets/]ORG/NAME[@REVISION], a repository on the Hugging Face hub. It is
+read-only, and keeps the commit that the revision has now. 'forebay fs mounts' shows that commit.
+
 Changes that other programs make in the under store become visible within the --sync interval.
 To access Forebay as a local file system, use 'forebay mount' instead.`,
 		Example: `  forebay fs mount /nfs file:///mnt/nfs
   forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key_file=/etc/forebay/secret
   forebay fs mount /warehouse hdfs://prod/warehouse -O conf_dir=/etc/hadoop/conf
+  forebay fs mount /distilgpt2 hf://distilbert/distilgpt2
 
   # An immutable data set that consists of symbolic links
   forebay fs mount --read-only --sync never -O follow_symlinks=true /imagenet /data/imagenet
@@ -167,6 +172,9 @@ func mountsCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
 
 			return con.Table("PATH\tUNDER STORE\tID\tREAD-ONLY\tSHARED\tSYNC", func(row func(...any)) {
 				for _, m := range infos {
+					if commit := m.Options[ufs.OptionCommit]; commit != "" {
+						m.URI += " (commit " + commit + ")"
+					}
 					row(m.Path, m.URI, m.ID, m.ReadOnly, m.Shared, m.SyncInterval)
 				}
 			})

@@ -43,6 +43,9 @@ your cache directory, which is still warm the next time. Credentials, region and
 are found as the store's own tools find them, such as the AWS CLI. Without credentials, a
 public bucket is mounted read-only. docs/guide/stores lists the options for -O.
 
+STORE may also be hf://[datasets/]ORG/NAME[@REVISION], a repository on the Hugging Face hub.
+It is mounted read-only, at the revision's current commit. HF_TOKEN and HF_ENDPOINT apply.
+
 Without STORE, the command mounts the namespace of a running cluster.
 
 Writes go to a local staging directory. They are uploaded when close() or fsync()

@@ -193,7 +193,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 
 	o := &d.options
 	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
-	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public
+	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Commit != ""
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
 
@@ -263,6 +263,9 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if r.Public {
 		con.Printf("No credentials were found, so the mount is read-only and its requests are unsigned.\n")
 	}
+	if r.Commit != "" {
+		con.Printf("Commit: %s\n", r.Commit)
+	}
 	if r.Snapshot != "" {
 		con.Printf("Dataset snapshot: %q, %s\n", r.Snapshot.Name(), r.Digest)
 	}
@@ -271,6 +274,9 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 		console.BytesText(r.UsedBytes, true), console.BytesText(r.CapacityBytes, true), dir.Path)
 	_ = con.Buffered.Flush() // The next flush reports the error.
 
+	if r.Outage != "" {
+		fmt.Fprintf(con.Err, "forebay: serving the cached commit, which may not be the latest: %s\n", r.Outage)
+	}
 	if r.Stuck != "" {
 		fmt.Fprintf(con.Err, "forebay: %s\n", r.Stuck)
 	}

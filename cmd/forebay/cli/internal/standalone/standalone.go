@@ -8,6 +8,7 @@
 package standalone
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,7 +82,8 @@ type Store struct {
 }
 
 // Start checks that the store can be listed, and starts its servers. If the check fails, Start
-// creates nothing. The caller must call Close.
+// creates nothing, but it serves the cached commit of a repository that is unreachable. The
+// caller must call Close.
 func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	mountOptions, driverOptions := splitOptions(cfg.Options)
 	found, err := drivers.FindUserStore(ctx, cfg.URI, driverOptions)
@@ -90,9 +92,12 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	}
 
 	var access drivers.Access
+	var outage error
 	if !cfg.Resuming {
 		access, err = check(ctx, h, cfg, found)
-		if err != nil {
+		if mayStartOffline(cfg, err) {
+			outage = err
+		} else if err != nil {
 			return nil, err
 		}
 	}
@@ -109,20 +114,17 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 
 	dir, err := cachedir.Claim(ctx, h, cachedir.Request{
 		Root: cfg.CacheRoot, Store: found.URI, Location: location, MountPoint: cfg.MountPoint,
-		Resuming: cfg.Resuming,
+		Resuming: cfg.Resuming, NeedsCommit: outage != nil,
 	})
 	if err != nil {
-		return nil, err
+		return nil, cmp.Or(outage, err)
 	}
 
 	s := &Store{Dir: dir, h: h, cfg: cfg, store: found, snapshot: stored}
 	if cfg.Resuming {
 		err = s.resume(ctx)
 	} else {
-		err = s.start(ctx, access, admin.Mount{
-			Path: dfs.Root, URI: found.URI, Options: mountOptions, ReadOnly: cfg.ReadOnly || access.Public,
-			SyncInterval: cfg.SyncInterval,
-		})
+		err = s.start(ctx, access, mountOptions, outage)
 	}
 
 	if err == nil {
@@ -175,14 +177,36 @@ func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStor
 
 	ctx, cancel := h.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	return store.Check(ctx, h)
+
+	access, err := store.Check(ctx, h)
+	if access.Commit != "" {
+		store.Options[ufs.OptionCommit] = access.Commit // The branch may move before the master starts.
+	}
+	return access, err
 }
 
-// start starts the servers for a new FUSE mount, with m at the root of their namespace. It keeps
-// the cached files only if they were read with the same access ID, because other credentials may
-// see other files, or may not read them. After an error, the caller must call Close.
-func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount) error {
+// start starts the servers for a new FUSE mount, with the store at the root of their namespace. It
+// keeps the cached files only if they were read with the same access ID, because other credentials
+// may see other files, or may not read them. outage is the error of the store's check, if any.
+// After an error, the caller must call Close.
+func (s *Store) start(ctx context.Context, access drivers.Access, options map[string]string, outage error) error {
 	record := &s.Dir.Record
+	record.Outage = ""
+	if outage != nil {
+		cached, ok := s.cachedAccess(access, options)
+		if !ok {
+			return outage
+		}
+
+		access = cached
+		s.store.Options[ufs.OptionCommit] = access.Commit
+		record.Outage = dfs.DetailOf(outage)
+	}
+
+	m := admin.Mount{
+		Path: dfs.Root, URI: s.store.URI, Options: options, SyncInterval: s.cfg.SyncInterval,
+		ReadOnly: s.cfg.ReadOnly || access.Public || access.Commit != "",
+	}
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
 		return err
 	}
@@ -203,6 +227,7 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 	// Save these before anything is cached or written.
 	record.Public = access.Public
 	record.POSIX = access.POSIX
+	record.Commit = access.Commit
 	record.Persisted = false
 	record.Stuck = ""
 	if err := s.Dir.Save(); err != nil {
@@ -215,7 +240,10 @@ func (s *Store) start(ctx context.Context, access drivers.Access, m admin.Mount)
 	if s.snapshot != nil {
 		return s.attachSnapshot(ctx, m)
 	}
-	return s.attach(ctx, m)
+	if err := s.attach(ctx, m); err != nil {
+		return err
+	}
+	return s.prepareForOutage(ctx)
 }
 
 // discard removes the state of earlier runs, after it has uploaded the files that they left
@@ -274,6 +302,9 @@ func accessID(access drivers.Access, mountOptions map[string]string, allowOther 
 	id := access.Principal
 	if access.Public {
 		id = "no credentials"
+	}
+	if access.Commit != "" {
+		id += ", commit " + access.Commit
 	}
 	if allowOther && !access.POSIX {
 		id += ", shared" // Modes that only the cache holds must never decide about access.

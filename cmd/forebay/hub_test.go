@@ -1,0 +1,97 @@
+//go:build e2e && linux
+
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"testing"
+
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/ufs/ufstest/hubfake"
+)
+
+// pushModel moves the branch main to files that begin with version.
+func pushModel(hub *hubfake.Hub, version string) string {
+	return hub.Push("main", map[string]string{"config": version + "-config", "weights/a.bin": version + "-weights"})
+}
+
+func answerWith(status int) hubfake.Hook {
+	return func(_ string, w http.ResponseWriter, _ *http.Request) bool {
+		w.WriteHeader(status)
+		return true
+	}
+}
+
+// TestMountHubRepository checks which commit a standalone mount shows after a crash, after a
+// remount, and while the hub is down.
+func TestMountHubRepository(t *testing.T) {
+	t.Parallel()
+	hub := hubfake.Start(t, hubfake.Config{Name: "model", Private: true})
+	first := pushModel(hub, "old")
+	m := newMachine(t, root).with("HF_ENDPOINT="+hub.URL, "HF_TOKEN="+hubfake.Token)
+	const mount = "forebay mount hf://model@main mnt --background"
+	const read = "; cat mnt/config mnt/weights/a.bin; cat mnt/missing || umount mnt"
+
+	hub.SetHook(answerWith(http.StatusBadGateway))
+	m.fails("mkdir mnt; "+mount, "502")
+	m.fails("forebay mount hf://$HF_TOKEN@o/n mnt", "not in the URI")
+	m.fails("ls .cache/forebay/*/mount.json")
+
+	hub.SetHook(nil)
+	m.ok(mount+"; cat mnt/config", "Commit: "+first, "old-config")
+	m.fails("touch mnt/new", "Read-only")
+
+	second := pushModel(hub, "new")
+	m.ok(fmt.Sprint("kill -9 ", m.daemon(), read), "old-configold-weights")
+	m.ok(mount+read, second, "new-confignew-weights")
+
+	hub.TakeRequests()
+	m.ok(mount+read, "new-confignew-weights")
+	if got := hub.TakeRequests(); got["resolve"]+got["signed"] > 0 {
+		t.Errorf("a remount sent %v", got)
+	}
+
+	hub.SetHook(answerWith(http.StatusUnauthorized))
+	m.fails(mount, "check that the token")
+
+	hub.SetHook(answerWith(http.StatusBadGateway))
+	m.with("HF_TOKEN=other").fails(mount, "502")
+	m.fails(mount+" -O commit="+first, "502")
+	m.ok(mount+read, second, "may not be the latest", "new-confignew-weights", "No such file")
+	m.awaitNothingLeft()
+	m.fails("grep -r -e " + hubfake.Token + " -e " + hubfake.Signature + " .cache")
+}
+
+// TestHubRepositoryInCluster checks that an under-store mount needs server_auth for the servers'
+// token, stays read-only, and keeps its commit across updates and a restart.
+func TestHubRepositoryInCluster(t *testing.T) {
+	t.Parallel()
+	hub := hubfake.Start(t, hubfake.Config{Name: "datasets/o/n", Gated: true})
+	first := pushModel(hub, "old")
+	port, err := hosttest.FreePorts(64)
+	must(t, err)
+
+	m := newMachine(t, root).with("HF_ENDPOINT="+hub.URL, "HF_TOKEN="+hubfake.Token,
+		fmt.Sprint("FOREBAY_MASTERS=127.0.0.1:", port))
+	up := fmt.Sprint("forebay up --dir cluster --port ", port)
+	cluster := m.start(up, "Forebay is up")
+	m.fails("forebay fs mount /m hf://datasets/o/n", "gated", "give a token")
+	m.ok("forebay fs mount /m hf://datasets/o/n -O server_auth=true; forebay fs mounts", first, "never")
+
+	second := pushModel(hub, "new")
+	m.fails("FOREBAY_CLIENT_WRITETYPE=MUST_CACHE forebay fs put /etc/passwd /m/new", "read-only")
+	m.fails("forebay fs mount update /m --read-only=false", "always read-only")
+	m.fails("forebay fs mount update /m -O commit="+second, "keeps its commit")
+	m.fails("forebay fs mount update /m --unset commit", "keeps its commit")
+	m.ok("forebay fs mount update /m --accept-store --unset server_auth -O token_env=HF_TOKEN")
+
+	must(t, cluster.Process.Kill())
+	cluster.wait()
+	m.start(up, "Forebay is up")
+	m.ok("forebay fs cat /m/config /m/weights/a.bin", "old-configold-weights")
+	m.fails("grep -r -e " + hubfake.Token + " -e " + hubfake.Signature + " cluster")
+
+	// A store that can change must not inherit the sync interval of a commit.
+	m.ok("mkdir copy; forebay fs migrate /m $PWD/copy --read-only=false; forebay fs mounts | grep '^/m .*auto'")
+}
