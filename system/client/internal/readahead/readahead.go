@@ -51,6 +51,7 @@ const (
 
 	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
 	generationFiles = 512 // a file is forgotten after one to two times as many others were read
+	maxSparsePages  = 256 // per file; further pages are not completed
 	maxPrefetches   = 128 // per under-store mount; at this number, runs wait to extend their windows
 )
 
@@ -90,6 +91,9 @@ type history struct {
 	// Parquet and ZIP do that, and then read only parts of the file, which may include its start.
 	footerRead bool
 	shortJumps int // at most 2*denseJumps; halved by each long jump
+
+	sparsePages  []int64 // the offsets of pages in which sparse reads have missed the cache
+	fetchedBytes int64   // what the prefetches of all runs have fetched
 }
 
 // run is a sequence of nearly contiguous reads. A file has several runs if several programs, or
@@ -132,6 +136,7 @@ type Advice struct {
 
 	d          *Detector
 	file       *dfs.FileStatus
+	history    *history
 	run        *run  // nil if there is nothing to prefetch
 	priorBytes int64 // the length of the run before this read
 }
@@ -174,7 +179,9 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 	r.end = max(r.end, end)
 
 	streamEnd := min(r.streamEnd(offset, end, priorBytes), offset+d.maxWindowBytes, file.Length)
-	return Advice{StreamEnd: max(streamEnd, end), Sparse: sparse, d: d, file: file, run: r, priorBytes: priorBytes}
+	return Advice{
+		StreamEnd: max(streamEnd, end), Sparse: sparse, d: d, file: file, history: h, run: r, priorBytes: priorBytes,
+	}
 }
 
 // historyOf returns a file's history, which it creates if necessary. d.mu must be held.
@@ -287,7 +294,15 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 
 	r.delivered = max(r.delivered, offset)
 	r.cold = r.cold || !cached
-	if !r.cold || c == nil {
+	if c == nil {
+		return
+	}
+
+	if a.Sparse && !cached {
+		a.history.noteSparseMiss(offset - 1)
+	}
+	a.completeSparsePages(c)
+	if !r.cold {
 		return
 	}
 
@@ -302,7 +317,30 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 		from := r.prefetched
 		blockBytes := max(a.file.BlockSize, 1)
 		r.prefetched = min(from-from%rangeBytes+rangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
-		d.prefetch(c, a.file, r, from, r.prefetched-from)
+		a.prefetch(c, r, from, r.prefetched-from)
+	}
+}
+
+// noteSparseMiss records the page that contains offset.
+func (h *history) noteSparseMiss(offset int64) {
+	page := offset - offset%dfs.PageSizeBytes
+	if len(h.sparsePages) < maxSparsePages && !slices.Contains(h.sparsePages, page) {
+		h.sparsePages = append(h.sparsePages, page)
+	}
+}
+
+// completeSparsePages has the pages of sparse reads cached, once most of a file that fits in the
+// cache has been fetched anyway. Workers keep the bytes of those reads only in memory, so a model
+// that was loaded through a mapping would need its store again after a restart. d.mu must be held.
+func (a Advice) completeSparsePages(c Cluster) {
+	h := a.history
+	if len(h.sparsePages) == 0 || h.fetchedBytes <= a.file.Length/2 || a.file.Length > c.CacheBytes() {
+		return
+	}
+
+	for len(h.sparsePages) > 0 && a.d.prefetches[a.file.MountID] < maxPrefetches {
+		a.prefetch(c, nil, h.sparsePages[0], 1) // The worker caches the whole page.
+		h.sparsePages = h.sparsePages[1:]
 	}
 }
 
@@ -322,8 +360,10 @@ func (r *run) prefetchEnd(priorBytes int64) int64 {
 	return 0
 }
 
-// prefetch has a range cached in the background. d.mu must be held.
-func (d *Detector) prefetch(c Cluster, file *dfs.FileStatus, r *run, offset, length int64) {
+// prefetch has a range cached in the background, for the run r if that is not nil. d.mu must be
+// held.
+func (a Advice) prefetch(c Cluster, r *run, offset, length int64) {
+	d, file := a.d, a.file
 	d.prefetches[file.MountID]++
 	d.h.Go("readahead", func() {
 		fetched, err := c.Prefetch(d.ctx, file, offset, length, pb.PrefetchReason_PREFETCH_READAHEAD)
@@ -335,6 +375,11 @@ func (d *Detector) prefetch(c Cluster, file *dfs.FileStatus, r *run, offset, len
 		if d.prefetches[file.MountID] == 0 {
 			delete(d.prefetches, file.MountID)
 		}
+
+		if r == nil {
+			return
+		}
+		a.history.fetchedBytes += fetched
 
 		// A range next to the reader proves nothing, because the reader itself may have fetched it.
 		if err != nil || fetched > 0 || offset > r.delivered+firstWindowBytes {
