@@ -296,8 +296,8 @@ func TestHandoverIsNotNeededInStableCluster(t *testing.T) {
 	}
 }
 
-// TestHandoverToReturningWorker checks that a worker gets the blocks that others have fetched in its
-// absence, whether or not the leader has noticed that.
+// TestHandoverToReturningWorker checks that a worker gets the blocks that others have fetched in
+// its absence, whether or not the leader has noticed that.
 func TestHandoverToReturningWorker(t *testing.T) {
 	for _, absence := range []time.Duration{0, 40 * time.Second} {
 		b := newWarmCluster(t, 3, Config{Workers: 3})
@@ -492,4 +492,19 @@ func TestHandoverOfRemovedFile(t *testing.T) {
 	b.w.Net.HealAll()
 	b.advance(time.Minute)
 	b.wantCopies(warmFiles, 0)
+}
+
+// TestHandoverFromIsolatedWorker checks that the time to give up does not grow with the cluster.
+func TestHandoverFromIsolatedWorker(t *testing.T) {
+	b := newWarmCluster(t, 1, Config{Workers: 25})
+	for i := 1; i < len(b.c.Workers); i++ {
+		b.w.Net.Partition([]string{"w1"}, []string{b.c.Workers[i].Name()})
+		b.join(i)
+	}
+
+	b.decommission(b.c.WorkerAddress(0))
+	b.advance(10 * time.Minute)
+	if skipped := b.retire(0); skipped != warmBlocks {
+		t.Errorf("%d blocks were skipped, want %d", skipped, warmBlocks)
+	}
 }

@@ -198,12 +198,13 @@ func TestSnapshotRevocation(t *testing.T) {
 	r.wantError(func(context.Context) error { return readRecorded(f, 0) }, dfs.PermissionDenied)
 }
 
-// TestSnapshotChunkFailover stops the worker that has cached the manifest.
+// TestSnapshotChunkFailover stops the worker that has cached the manifest. If it hangs, first the
+// client and then the next worker wait for it.
 func TestSnapshotChunkFailover(t *testing.T) {
 	for _, tt := range []struct {
 		stop  func(*world.Node)
 		limit time.Duration
-	}{{(*world.Node).Crash, time.Second}, {(*world.Node).Pause, 11 * time.Second}} {
+	}{{(*world.Node).Crash, time.Second}, {(*world.Node).Pause, 14 * time.Second}} {
 		r := newSnapshotReader(t, 3, 1)
 		r.step("stat", r.statFirst)
 

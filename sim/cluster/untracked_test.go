@@ -324,6 +324,9 @@ func TestPolicyFreesMisplacedCopies(t *testing.T) {
 	for i := original; i < len(b.c.Workers); i++ {
 		b.c.Workers[i].Crash()
 		added = append(added, i)
+		for _, old := range b.c.Workers[:original] { // This prevents the handover.
+			b.w.Net.Cut(old.Name(), b.c.Workers[i].Name())
+		}
 	}
 
 	b.advance(40 * time.Second)

@@ -23,6 +23,9 @@ const (
 	// giveUpAfter is how long a pass retries without progress. By then, a root has restarted or the
 	// leader has declared it lost.
 	giveUpAfter = time.Minute
+	// maxWasted is how long a pass may spend on failed calls before it skips all other blocks. It
+	// would take days to give up on each of 3,000 roots if the fault is this worker's.
+	maxWasted = 10 * time.Minute
 	// maxBusyAttempts limits the wait for a root that is copying from other workers to an hour.
 	maxBusyAttempts = int(time.Hour / (turnWait + retryPause))
 )
@@ -36,6 +39,7 @@ type pass struct {
 	releases       bool // the worker's own copy is not needed after a move
 	abandoned      map[dfs.WorkerID]bool
 	moved, skipped int64
+	wasted         time.Duration // in failed calls
 }
 
 // delivery is some blocks with the same root.
@@ -50,8 +54,8 @@ func (p *pass) interrupted(ctx context.Context) bool {
 	return ctx.Err() != nil || p.leaving.Load() != p.draining
 }
 
-// run offers the displaced blocks, or all but the extra copies if the worker is draining. It reports
-// whether it has finished. displaced is nil if there is nothing to do.
+// run offers the displaced blocks, or all but the extra copies if the worker is draining. It
+// reports whether it has finished. displaced is nil if there is nothing to do.
 func (p *pass) run(ctx context.Context, displaced func(dfs.BlockID) bool) bool {
 	if displaced == nil {
 		return true
@@ -131,7 +135,7 @@ func (p *pass) byRoot(ctx context.Context, ids []dfs.BlockID) (deliveries []*del
 	byID := map[dfs.WorkerID]*delivery{}
 	for _, id := range ids {
 		switch root := ring.First(id); {
-		case root == nil || root.Decommissioning || p.abandoned[root.ID]:
+		case root == nil || root.Decommissioning || p.abandoned[root.ID] || p.wasted >= maxWasted:
 			p.skip()
 		case root.ID == p.c.ID:
 			p.Counters.Remaining.Add(-1)
@@ -165,7 +169,7 @@ func (p *pass) deliver(ctx context.Context, d *delivery) {
 	rest := d.blocks
 	d.blocks = nil
 
-	for len(rest) > 0 && !p.interrupted(ctx) {
+	for len(rest) > 0 && p.wasted < maxWasted && !p.interrupted(ctx) {
 		parts, taken := p.nextParts(rest)
 		if err := p.offerParts(ctx, proto.NewDataClient(conn), parts); err != nil {
 			d.err = err
@@ -277,13 +281,19 @@ func (p *pass) offer(
 	ctx context.Context, root proto.DataClient, q *proto.OfferBlocksRequest,
 ) ([]*proto.PrefetchResult, error) {
 	for attempt := 1; ; attempt++ {
+		began := p.h.Now()
 		bounded, cancel := p.h.WithTimeout(ctx, offerTimeout)
 		response, err := root.OfferBlocks(bounded, q)
 		cancel()
 
 		err = rpc.FromStatus(err)
+		if err == nil {
+			return response.Results, nil
+		}
+
 		if !dfs.IsKind(err, dfs.ResourceExhausted) || attempt == maxBusyAttempts || p.interrupted(ctx) {
-			return response.GetResults(), err
+			p.wasted += p.h.Now().Sub(began).Abs()
+			return nil, err
 		}
 		_ = p.h.Sleep(ctx, retryPause) // The next call fails if ctx has ended.
 	}

@@ -2,9 +2,9 @@
 // worker that has a block offers it, and the root copies it if it has room. Neither reads an under
 // store. Unpersisted blocks stay where they are, because the leader tracks and evacuates them.
 //
-// Until a worker has offered all such blocks, it is unsettled, and their roots ask it on a miss (see
-// placement.Standing). A handover always ends: it skips the blocks for which the root has no room,
-// and gives up on a root that keeps failing.
+// Until a worker has offered all such blocks, it is unsettled, and their roots ask it on a miss
+// (see placement.Standing). A handover always ends: it skips the blocks for which the root has no
+// room, and gives up on a root that keeps failing.
 package handover
 
 import (
@@ -152,6 +152,10 @@ func (s *Sender) passDue() bool {
 }
 
 func (s *Sender) saveDue() bool {
+	if s.c.Store.Stalled() != nil { // A write to that disk would hold up a decommissioning.
+		return false
+	}
+
 	standing := s.c.Members.Standing()
 	empty := s.c.Store.NumBlocks() == 0
 	s.mu.Lock()

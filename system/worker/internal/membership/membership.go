@@ -4,8 +4,8 @@
 //
 // The list grows with the cluster, so the cost of sending it to all workers grows with the square.
 // Only a small cluster downloads it at each change. In a large one, the downloads are spread over
-// time, unless a worker needs the list. They cannot all wait for that, because a broadcast needs the
-// list on every worker at once.
+// time, unless a worker needs the list. They cannot all wait for that, because a broadcast needs
+// the list on every worker at once.
 package membership
 
 import (
@@ -96,7 +96,8 @@ func (m *Members) record(s *proto.MembersSummary) bool {
 		return false
 	}
 
-	if m.summary == nil || (s.Version != m.summary.Version && !m.h.Now().Before(m.due)) {
+	changed := s.Version != m.summary.GetVersion() || s.Changed != m.summary.GetChanged()
+	if changed && !m.h.Now().Before(m.due) {
 		m.due = m.h.Now().Add(m.jitter(s.Workers))
 	}
 

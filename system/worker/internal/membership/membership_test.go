@@ -87,7 +87,8 @@ func TestLargeClusterDownloadsLazily(t *testing.T) {
 	})
 }
 
-// TestMastersDown checks that callers wait only once, and get the old list until there is a new one.
+// TestMastersDown checks that callers wait only once, and get the old list until there is a new
+// one.
 func TestMastersDown(t *testing.T) {
 	run(t, func(ctx context.Context, l *leader, m *Members) {
 		l.announce(m, 30, 0)
@@ -110,8 +111,8 @@ func TestMastersDown(t *testing.T) {
 	})
 }
 
-// TestHoldersAfterSeriesOfJoins checks that the holders include a block's original root however many
-// have outranked it since, and that the root asks none once all have settled.
+// TestHoldersAfterSeriesOfJoins checks that the holders include a block's original root however
+// many have outranked it since, and that the root asks none once all have settled.
 func TestHoldersAfterSeriesOfJoins(t *testing.T) {
 	run(t, func(ctx context.Context, l *leader, m *Members) {
 		l.announce(m, 3, 3)
