@@ -75,7 +75,12 @@ func TestSequentialRequests(t *testing.T) {
 				f := s.openNew(ctx, fmt.Sprint(m.name, size), size)
 				requests, fetched := s.cost(ctx, func() { m.read(f) })
 				t.Logf("%s of %d MiB: %d requests", m.name, size>>20, requests)
-				if most := 1 + (size+4<<20-1)/(4<<20); requests > most || fetched != size {
+
+				most := 1 + (size+4<<20-1)/(4<<20)
+				if m.name == "out of order" { // The count depends on the order in which requests arrive.
+					most++
+				}
+				if requests > most || fetched != size {
 					t.Errorf("%s: %d requests for %d bytes, want at most %d for %d",
 						m.name, requests, fetched, most, size)
 				}

@@ -121,8 +121,11 @@ func TestEveryDataRequestNeedsTokens(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := kind.New()
-		if _, ok := m.Interface().(*proto.CommitRequest); ok {
+		switch m.Interface().(type) {
+		case *proto.CommitRequest:
 			continue // Only masters may send it.
+		case *proto.ReadForPeerRequest, *proto.JoinBroadcastRequest, *proto.OfferBlocksRequest:
+			continue // Only workers may send them.
 		}
 
 		want := fill(m)
