@@ -4,8 +4,8 @@ package cluster
 
 import "testing"
 
-// TestThousandNodes has 1,000 nodes load one cold file, and then another while a tenth of them crash.
-// The file and the links are small, which gives the depth of the tree much weight.
+// TestThousandNodes has 1,000 nodes load one cold file, and then another while a tenth of them
+// crash. The file and the links are small, which gives the depth of the tree much weight.
 func TestThousandNodes(t *testing.T) {
 	const nodes, size = 1000, 16 << 20
 	a := newAudience(t, Config{Workers: nodes, Racks: 30, Hardware: Hardware{NICBytes: 12.5e6}}, true)

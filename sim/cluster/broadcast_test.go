@@ -104,8 +104,8 @@ type loadResult struct {
 	peerFailures     int64
 }
 
-// load has the first n clients read the file. It calls meanwhile, unless that is nil, once they have
-// started.
+// load has the first n clients read the file. It calls meanwhile, unless that is nil, once they
+// have started.
 func (a *audience) load(n int, meanwhile func()) loadResult {
 	a.t.Helper()
 	began := a.w.Sched.Elapsed()
@@ -176,7 +176,8 @@ func (a *audience) senders(root bool) (indexes []int) {
 	return indexes
 }
 
-// TestBroadcast checks that the time and the traffic of a load hardly depend on the number of clients.
+// TestBroadcast checks that the time and the traffic of a load hardly depend on the number of
+// clients.
 func TestBroadcast(t *testing.T) {
 	for name, tc := range map[string]struct {
 		cfg       Config
@@ -205,8 +206,8 @@ func TestBroadcast(t *testing.T) {
 	}
 }
 
-// TestBroadcastSurvivesFaults breaks the root or a relay in the middle of a load. The clients on all
-// other machines must finish soon, and the store must not be overrun.
+// TestBroadcastSurvivesFaults breaks the root or a relay in the middle of a load. The clients on
+// all other machines must finish soon, and the store must not be overrun.
 func TestBroadcastSurvivesFaults(t *testing.T) {
 	pause := func(a *audience, n *world.Node) {
 		n.Pause()
@@ -248,8 +249,8 @@ func TestBroadcastSurvivesFaults(t *testing.T) {
 	}
 }
 
-// TestWorkersBehindFirewalls checks that reads work if workers cannot reach each other, and that the
-// workers report it.
+// TestWorkersBehindFirewalls checks that reads work if workers cannot reach each other, and that
+// the workers report it.
 func TestWorkersBehindFirewalls(t *testing.T) {
 	a := newAudience(t, Config{Workers: 4}, false)
 	for _, from := range a.c.Workers {
@@ -321,6 +322,7 @@ func TestHotSmallFile(t *testing.T) {
 func TestOpposedTrees(t *testing.T) {
 	a := newAudience(t, Config{Workers: 3}, true)
 	a.publish(1 << 20)
+
 	a.read = func(ctx context.Context, _ int, f *client.File) error {
 		s := f.Status()
 		file := &proto.FileRef{
@@ -380,8 +382,8 @@ func TestBroadcastInFullCaches(t *testing.T) {
 	}
 }
 
-// TestBroadcastOfReplacedObject checks that readers learn of a replaced object through the tree, and
-// that no relay counts as failed for it.
+// TestBroadcastOfReplacedObject checks that readers learn of a replaced object through the tree,
+// and that no relay counts as failed for it.
 func TestBroadcastOfReplacedObject(t *testing.T) {
 	a := newAudience(t, Config{Workers: 12}, true)
 	a.publish(60 << 20)

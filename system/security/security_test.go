@@ -120,6 +120,7 @@ func TestEveryDataRequestNeedsTokens(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		m := kind.New()
 		switch m.Interface().(type) {
 		case *proto.CommitRequest:

@@ -106,8 +106,8 @@ func FromPrefix(p []byte) (id ID, ok bool) {
 	return ID(unmix(binary.LittleEndian.Uint64(p))), true
 }
 
-// FromRange is like FromPrefix for bytes at an offset, which must be a multiple of eight for ok to be
-// true.
+// FromRange is like FromPrefix for bytes at an offset, which must be a multiple of eight for ok to
+// be true.
 func FromRange(p []byte, offset int64) (id ID, ok bool) {
 	id, ok = FromPrefix(p)
 	return id - ID(offset/wordBytes)*golden, ok && offset%wordBytes == 0

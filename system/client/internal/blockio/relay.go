@@ -23,8 +23,8 @@ const (
 	maxReferrals  = 4096
 	// maxFailedRelays is the limit of Reader.failed_relays.
 	maxFailedRelays = 8
-	// maxRelayAttempts is the number of referrals or failed relays after which a read stays with the
-	// root.
+	// maxRelayAttempts is the number of referrals or failed relays after which a read stays with
+	// the root.
 	maxRelayAttempts = 3
 
 	// minLocalCopyBytes is the length from which a file is worth a call to the worker on this
@@ -219,8 +219,8 @@ func (c *engine) relayFailed(relay *Worker, err error) (tryAnother bool) {
 	return false
 }
 
-// openLocalCopy opens the extra copy that the worker on this machine may have of the data at offset.
-// It returns nil if there is none.
+// openLocalCopy opens the extra copy that the worker on this machine may have of the data at
+// offset. It returns nil if there is none.
 func (t *content) openLocalCopy(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
 	core := t.c.core
 	worthAsking := t.status.Length >= minLocalCopyBytes ||

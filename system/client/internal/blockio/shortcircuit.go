@@ -214,8 +214,8 @@ func (t *content) closeExtent(part *localExtent) {
 }
 
 // lookUpLocal opens the cache file of the block at offset. It gets the file's location from the
-// block's root or from the worker on this machine. It returns nil on any failure. The caller then streams the data, and
-// the stream reports any real error.
+// block's root or from the worker on this machine. It returns nil on any failure. The caller then
+// streams the data, and the stream reports any real error.
 func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
 	sc := t.c.core.shortCircuit
 	if sc.locations.takeMiss(t.status.File()) {

@@ -64,7 +64,8 @@ type Root struct {
 	mu     sync.Mutex
 	demand demand
 	blocks flow.RecentMap[dfs.BlockID, *block]
-	// turns numbers the readers of a block that have no worker on their machine, from 1 in each zone.
+	// turns numbers the readers of a block that have no worker on their machine, from 1 in each
+	// zone.
 	turns flow.RecentMap[assignment, int]
 }
 
@@ -212,7 +213,7 @@ func (b *block) relaysIn(ring *placement.Ring, id dfs.BlockID, zone string) *rel
 	return b.relays[""]
 }
 
-// rank computes the lists of relays anew, and keeps their counts of readers.
+// rank computes the lists of relays again, and keeps their counts of readers.
 func (b *block) rank(ring *placement.Ring, id dfs.BlockID) {
 	lists := map[string]*relayList{"": {}}
 	for _, w := range ring.Rank(id, len(ring.Workers())) {

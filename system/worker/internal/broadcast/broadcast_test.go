@@ -91,8 +91,8 @@ func TestDemand(t *testing.T) {
 	}
 }
 
-// TestChoiceOfRelay checks that a reader gets its own machine's worker, or else one in its zone that
-// has not failed it.
+// TestChoiceOfRelay checks that a reader gets its own machine's worker, or else one in its zone
+// that has not failed it.
 func TestChoiceOfRelay(t *testing.T) {
 	var workers []placement.Worker
 	for _, name := range []string{"a1", "b1", "b2", "b3"} {

@@ -11,14 +11,14 @@ import (
 // Demand is counted by page and in bytes, because many readers of one block need not want the same
 // data. In a shuffled epoch each reads other records, and copies would only waste the cache.
 //
-// A page is hot if, within demandWindow, minReaders clients have asked for as many copies of it, and
-// sending so many copies of its whole file would be a substantial load.
+// A page is hot if, within demandWindow, minReaders clients have asked for as many copies of it,
+// and sending so many copies of its whole file would be a substantial load.
 const (
 	demandWindow = 10 * time.Second
 	minReaders   = 3
 
-	// A substantial load is at least minLoadBytes, and the worker's traffic divided by trafficShare.
-	// Traffic that is spread evenly over many small files gains nothing from copies.
+	// A substantial load is at least minLoadBytes, and the worker's traffic divided by
+	// trafficShare. Traffic that is spread evenly over many small files gains nothing from copies.
 	minLoadBytes = 12 << 20
 	trafficShare = 16
 	// requestBytes is the least that a file weighs, which stands for the cost of a request.

@@ -6,9 +6,9 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// The first workers of a tree form a chain, in which each sends one copy, so that all receive at the
-// speed of a link. But each hop delays the end by one page. Later workers therefore fill a binary
-// tree, which runs at half that speed and grows only logarithmically deep.
+// The first workers of a tree form a chain, in which each sends one copy, so that all receive at
+// the speed of a link. But each hop delays the end by one page. Later workers therefore fill a
+// binary tree, which runs at half that speed and grows only logarithmically deep.
 const (
 	maxChain = 16
 	// chainBytesPerHop keeps the delay of the chain below an eighth of the time for the file.

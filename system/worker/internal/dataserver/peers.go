@@ -77,8 +77,8 @@ func (s *Server) JoinBroadcast(_ context.Context, q *proto.JoinBroadcastRequest)
 }
 
 const (
-	// maxAdvisedBytes is the length up to which a read of a hot block is served all the same, because
-	// a second request would cost more. The client uses the relay from its next read on.
+	// maxAdvisedBytes is the length up to which a read of a hot block is served all the same,
+	// because a second request would cost more. The client uses the relay from its next read on.
 	maxAdvisedBytes = 64 << 10
 	maxFailedRelays = 8
 )

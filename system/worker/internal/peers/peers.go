@@ -3,8 +3,8 @@
 // slow for the next one. Package fetch reads from the under store whatever no peer has supplied.
 //
 // A read from a tree passes on the ancestors above the peer that it calls, and the peer uses no
-// longer list for that read. Hops are therefore bounded and requests cannot wait in a cycle, even if
-// workers disagree about the members of the cluster.
+// longer list for that read. Hops are therefore bounded and requests cannot wait in a cycle, even
+// if workers disagree about the members of the cluster.
 package peers
 
 import (

@@ -37,8 +37,8 @@ type Transfer struct {
 
 func (t *Transfer) ended() bool { return t.Next == t.End || t.err != nil }
 
-// ReadFromHolders reads as much of t as the given peers have cached and send promptly. It fails only
-// if ctx ends or Deliver fails.
+// ReadFromHolders reads as much of t as the given peers have cached and send promptly. It fails
+// only if ctx ends or Deliver fails.
 func (c *Client) ReadFromHolders(ctx context.Context, t *Transfer, holders []string) error {
 	for _, address := range holders {
 		if !t.ended() && !c.hasFailed(address) && !c.isSlow(address) {

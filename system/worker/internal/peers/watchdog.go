@@ -11,9 +11,9 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// A timeout cannot tell a slow parent from a slow store or network. The whole tree would time out at
-// once, and overrun its root. So a worker leaves its parent only on evidence: the parent does not
-// respond at all, or a higher ancestor has the page and would have sent it several times over.
+// A timeout cannot tell a slow parent from a slow store or network. The whole tree would time out
+// at once, and overrun its root. So a worker leaves its parent only on evidence: the parent does
+// not respond at all, or a higher ancestor has the page and would have sent it several times over.
 const (
 	// tick is the interval at which a stream is checked.
 	tick = 100 * time.Millisecond

@@ -19,8 +19,8 @@ type pageKey struct {
 	start int64
 }
 
-// pageFetch is an in-flight read of one page from a peer or the store. It is guarded by the fetcher's
-// mu, and stays in Fetcher.inFlight until the page has been cached or caching has failed.
+// pageFetch is an in-flight read of one page from a peer or the store. It is guarded by the
+// fetcher's mu, and stays in Fetcher.inFlight until the page has been cached or caching has failed.
 //
 // Once the page has arrived, its buffer has one reference for the inFlight entry and one for each
 // waiting reader. The complete method adds the references for readers that are already waiting, and

@@ -20,8 +20,8 @@ type origin struct {
 	only      string   // the address of a peer that is the only source
 }
 
-// fetchFromPeers fetches what it can of a run from other workers. It returns the pages that are left
-// for the under store, and has completed all others.
+// fetchFromPeers fetches what it can of a run from other workers. It returns the pages that are
+// left for the under store, and has completed all others.
 func (f *Fetcher) fetchFromPeers(
 	ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin,
 ) (rest []*pageFetch) {

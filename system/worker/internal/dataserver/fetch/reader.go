@@ -52,8 +52,8 @@ func (r *reader) setAncestors(ancestors []string) {
 	r.ref.Extra = len(ancestors) > 0
 }
 
-// actsAsRoot reports whether the caller relies on this worker to keep the data. An extra copy is then
-// no longer extra, as after the failure of the former root.
+// actsAsRoot reports whether the caller relies on this worker to keep the data. An extra copy is
+// then no longer extra, as after the failure of the former root.
 func (r *reader) actsAsRoot() bool {
 	return r.q.Role != AsRelay && len(r.ancestors) == 0 && !r.q.CachedOnly && r.q.ReadType != dfs.ReadNoCache
 }
@@ -167,8 +167,8 @@ func (r *reader) miss() error {
 	return r.fetchPages()
 }
 
-// missInBroadcast is miss for a relay or a peer. It always caches whole pages, because other workers
-// are about to ask for them.
+// missInBroadcast is miss for a relay or a peer. It always caches whole pages, because other
+// workers are about to ask for them.
 func (r *reader) missInBroadcast() error {
 	if err := r.f.c.Store.Stalled(); err != nil {
 		return dfs.Wrap(err, "read", r.q.File.UfsPath)
@@ -259,8 +259,8 @@ func (r *reader) join(at, limit int64) {
 	}
 }
 
-// mayWaitFor reports whether the reader may share a fetch. A peer may not if the fetch is deeper in a
-// tree than the peer believes, because it could be waiting for that peer. The caller must hold mu.
+// mayWaitFor reports whether the reader may share a fetch. A peer may not if the fetch is deeper in
+// a tree than the peer assumes, because it could be waiting for that peer. The caller must hold mu.
 func (r *reader) mayWaitFor(pf *pageFetch) bool {
 	return r.q.Role != ForPeer || pf.done || pf.depth <= len(r.ancestors)
 }
