@@ -111,8 +111,14 @@ type Read struct {
 // read, or nil if this worker should.
 func (r *Root) Refer(ctx context.Context, read Read) *proto.Relay {
 	reader := read.Reader
-	sameMachine := reader.GetMachine() != "" && reader.Machine == r.c.Machine
-	if reader == nil || sameMachine || !read.File.Persisted || !r.isHot(read) {
+	if reader == nil || !read.File.Persisted {
+		return nil
+	}
+
+	// A reader on this machine adds no load to the network. It is referred only so that it gets the
+	// file's other blocks through its local worker, which is usually this one.
+	sameMachine := reader.Machine != "" && reader.Machine == r.c.Machine
+	if (sameMachine && read.File.Length <= read.File.BlockSize) || !r.isHot(read, !sameMachine) {
 		return nil
 	}
 
@@ -123,15 +129,15 @@ func (r *Root) Refer(ctx context.Context, read Read) *proto.Relay {
 
 	w := ring.OnMachine(reader.Machine, read.File.File)
 	local := w != nil && !slices.Contains(reader.FailedRelays, w.Address)
-	if !local {
+	if !local && !sameMachine {
 		w = r.assign(ring, read)
 	}
 
 	switch {
-	case w == nil || w.Address == r.c.Address:
-		return nil
 	case local:
 		probeLocalRelay.Reached(r.h)
+	case sameMachine || w == nil || w.Address == r.c.Address:
+		return nil
 	default:
 		probeRemoteRelay.Reached(r.h)
 	}
@@ -140,8 +146,8 @@ func (r *Root) Refer(ctx context.Context, read Read) *proto.Relay {
 	return &proto.Relay{Id: string(w.ID), Address: w.Address, Local: local}
 }
 
-// isHot counts a read, and reports whether it should be relayed.
-func (r *Root) isHot(read Read) bool {
+// isHot reports whether a read should be relayed. If count is set, it first adds it to the demand.
+func (r *Root) isHot(read Read, count bool) bool {
 	now := r.h.Now()
 	id := read.File.BlockAt(read.Offset)
 	forced := buggifyHot.Taken(r.h)
@@ -149,7 +155,10 @@ func (r *Root) isHot(read Read) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	hotAt := r.demand.add(now, read)
+	var hotAt time.Time
+	if count {
+		hotAt = r.demand.add(now, read)
+	}
 	if hotAt.Equal(now) || forced {
 		r.use(id, now).hotAt = now
 		return true

@@ -115,7 +115,7 @@ func TestChoiceOfRelay(t *testing.T) {
 		refer(1, "b1"), refer(2, "b2"), refer(3, "b2"), refer(4, "a1"), refer(5, "b1", "b1"),
 		refer(6, "b3", "b1", "b2"),
 	}
-	if want := []string{"", "", "b2", "", "b2", ""}; !slices.Equal(got, want) {
+	if want := []string{"", "", "b2", "a1", "b2", ""}; !slices.Equal(got, want) {
 		t.Errorf("the relays are %q, want %q", got, want)
 	}
 
