@@ -28,6 +28,7 @@ type audience struct {
 	*testCluster
 	nodes   []*world.Node
 	clients []*client.Client
+	dir     string // the prefix of the files that publish adds
 	path    string
 	size    int64
 	// read reads the open file as the i-th client. By default, it verifies all of it.
@@ -83,7 +84,7 @@ func verifyModel(f *client.File, offset, end int64) error {
 
 // publish puts a new file into the store, which the following loads read.
 func (a *audience) publish(size int64) {
-	name := fmt.Sprint("model-", int64(a.w.Sched.Elapsed()))
+	name := fmt.Sprint(a.dir, "model-", int64(a.w.Sched.Elapsed()))
 	a.path, a.size = "/"+name, size
 	if err := a.c.Store.Put(name, modelContent, size); err != nil {
 		a.t.Fatal(err)
@@ -324,12 +325,6 @@ func TestOpposedTrees(t *testing.T) {
 	a.publish(1 << 20)
 
 	a.read = func(ctx context.Context, _ int, f *client.File) error {
-		s := f.Status()
-		file := &proto.FileRef{
-			Inode: uint64(s.ID), Version: s.Version, Length: s.Length, BlockSize: s.BlockSize,
-			MountId: uint64(s.MountID), UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: true,
-		}
-
 		return workloads.Parallel(ctx, a.nodes[0], 2, 2, func(ctx context.Context, i int) error {
 			conn, err := a.nodes[0].Dial(a.c.WorkerAddress(1 + i))
 			if err != nil {
@@ -337,7 +332,7 @@ func TestOpposedTrees(t *testing.T) {
 			}
 
 			stream, err := proto.NewDataClient(conn).ReadForPeer(ctx, &proto.ReadForPeerRequest{
-				File: file, Length: s.Length, Ancestors: []string{a.c.WorkerAddress(2 - i), a.c.WorkerAddress(0)},
+				File: refOf(f), Length: a.size, Ancestors: []string{a.c.WorkerAddress(2 - i), a.c.WorkerAddress(0)},
 			})
 			if err == nil {
 				_, err = stream.Recv()
@@ -351,8 +346,8 @@ func TestOpposedTrees(t *testing.T) {
 	}
 }
 
-// TestBroadcastInFullCaches checks that a model gets into full caches, and that its extra copies
-// leave first once it is no longer read.
+// TestBroadcastInFullCaches checks that a model gets into caches full of idle data, and that its
+// extra copies leave first once it is no longer read.
 func TestBroadcastInFullCaches(t *testing.T) {
 	const workers = 4
 	a := newAudience(t, Config{Workers: workers, WorkerBytes: 32 << 20}, true)
@@ -367,6 +362,8 @@ func TestBroadcastInFullCaches(t *testing.T) {
 	}
 
 	fill(90)
+	a.advance(2 * time.Minute)
+	a.dir = "models/"
 	a.publish(10 << 20)
 	first, second := a.load(workers, nil), a.load(workers, nil)
 	if first.store != 1 || second.store+second.fromPeers > 0 {
@@ -402,5 +399,68 @@ func TestBroadcastOfReplacedObject(t *testing.T) {
 	})
 	if r.fromPeers == 0 || r.peerFailures > 0 {
 		t.Error("want a broadcast without failures of peers")
+	}
+}
+
+// TestBroadcastAfterRelaysVanish has workers join a chain whose relays have all stopped responding,
+// before and after the leader has declared them lost.
+func TestBroadcastAfterRelaysVanish(t *testing.T) {
+	const early = 11
+	for delay, within := range map[time.Duration]time.Duration{0: 10 * time.Second, 45 * time.Second: time.Second} {
+		a := newAudience(t, Config{Workers: early + 3}, true)
+		a.publish(128 << 20)
+		a.size = 6 << 20
+
+		var root int
+		a.load(early, func() {
+			a.advance(time.Second)
+			root = a.senders(true)[0]
+		})
+		for i, n := range a.c.Workers[:early] {
+			if i != root {
+				n.Pause()
+			}
+		}
+
+		a.advance(delay)
+		a.nodes, a.clients = a.nodes[early:], a.clients[early:]
+		if r := a.load(3, nil); r.slowest > within || r.fromPeers == 0 {
+			t.Errorf("after %v: want a broadcast within %v", delay, within)
+		}
+	}
+}
+
+// TestStalledClientHoldsNoPeer sends a NO_CACHE read to each worker, and stops receiving. The
+// worker that lacks the block must not take more from its peer than it can pass on.
+func TestStalledClientHoldsNoPeer(t *testing.T) {
+	a := newAudience(t, Config{Workers: 2}, false)
+	a.publish(24 << 20)
+	a.load(1, nil)
+
+	a.read = func(ctx context.Context, i int, f *client.File) error {
+		conn, err := a.nodes[i].Dial(a.c.WorkerAddress(i))
+		if err != nil {
+			return err
+		}
+
+		stream, err := proto.NewDataClient(conn).Read(ctx,
+			&proto.ReadRequest{File: refOf(f), Length: a.size, ReadType: proto.ReadType(dfs.ReadNoCache)})
+		if err == nil {
+			_, err = stream.Recv()
+		}
+		return err
+	}
+
+	if r := a.load(2, nil); r.fromPeers == 0 || r.fromPeers == 1 || r.busiestPeer != r.fromPeers {
+		t.Error("want the read to stop midway, with nothing in flight between the workers")
+	}
+}
+
+func refOf(f *client.File) *proto.FileRef {
+	s := f.Status()
+	return &proto.FileRef{
+		Inode: uint64(s.ID), Version: s.Version, Length: s.Length, BlockSize: s.BlockSize,
+		MountId: uint64(s.MountID), UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: true,
+		Token: []byte(s.Token),
 	}
 }

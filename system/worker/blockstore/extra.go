@@ -13,13 +13,16 @@ import (
 //   - It is not a replica: block reports and CachedBlocks leave it out.
 //   - It is not pinned. Its file keeps the flag, which applies once the copy becomes ordinary.
 //   - It is in no eviction policy. While it is in demand, it is evicted last, unless extra copies
-//     take more than half of the cache or of their share. Otherwise it is evicted first.
+//     take too much of the cache or of their share. Otherwise it is evicted first.
 //   - It is still extra after a restart, and not in demand.
 const (
 	// demandPeriod is how long extra copies stay in demand after a read or fill of their file.
 	demandPeriod = 30 * time.Second
-	// Extra copies displace other data only until they take 1/maxExtraShare of the space.
+	// Extra copies displace idle data until they take 1/maxExtraShare of the space, and data in use
+	// only until they take 1/minExtraShare. That data, which may be the rest of the same model,
+	// would have to come from the under store again, and an extra copy only from a peer.
 	maxExtraShare = 2
+	minExtraShare = 8
 )
 
 // SetExtra turns a cached block into an extra copy that is not in demand, or into an ordinary one.
@@ -213,9 +216,10 @@ func (ix *memIndex) oldestExtra(sh *share, tierIndex int) (dfs.BlockID, bool) {
 	return sh.usage.first(tierIndex, extraCopies, ix.evictable)
 }
 
-// excessExtra returns an extra copy that goes before all other data of the shares, if any. The
-// first share is the one that has to give up space. The caller must hold mu.
-func (ix *memIndex) excessExtra(shares []*share, tierIndex int) (dfs.BlockID, bool) {
+// excessExtra returns an extra copy of the shares that is not in demand, or any if extra copies
+// take more than 1/divisor of the space. The first share is the one that has to give up space. The
+// caller must hold mu.
+func (ix *memIndex) excessExtra(shares []*share, tierIndex int, divisor int64) (dfs.BlockID, bool) {
 	total := ix.counters.ExtraBytes.Load()
 	if total == 0 {
 		return dfs.BlockID{}, false
@@ -226,8 +230,8 @@ func (ix *memIndex) excessExtra(shares []*share, tierIndex int) (dfs.BlockID, bo
 
 	_, high := ix.watermarks()
 	for i, sh := range shares {
-		crowdsShare := i == 0 && len(ix.shares.all) > 1 && sh.extraBytes > sh.used()/maxExtraShare
-		if crowdsShare || total > high/maxExtraShare {
+		crowdsShare := i == 0 && len(ix.shares.all) > 1 && sh.extraBytes > sh.used()/divisor
+		if crowdsShare || total > high/divisor {
 			if key, ok := ix.oldestExtra(sh, tierIndex); ok {
 				return key, true
 			}

@@ -84,7 +84,7 @@ func TestExtraCopiesFollowDemand(t *testing.T) {
 	for _, policy := range eviction.Names() {
 		runExtraRig(t, policy, policy, func(r *extraRig) {
 			r.add(200*extraBlock, false)
-			model, small := r.add(40*extraBlock, true), r.add(100, true)
+			model, small := r.add(11*extraBlock, true), r.add(100, true)
 			r.add(100*extraBlock, false)
 			r.wantBlocks("a packed file in demand", small, 1, 1)
 
@@ -93,38 +93,44 @@ func TestExtraCopiesFollowDemand(t *testing.T) {
 				r.s.MarkRead(model, 0)
 				r.add(40*extraBlock, false)
 			}
-			r.wantBlocks("in demand", model, 40, 40)
+			r.wantBlocks("in demand", model, 11, 11)
 			r.wantBlocks("a packed file after demand", small, 0, 0)
 
 			r.sleep(31 * time.Second)
 			if _, ok := r.s.AdmitSpeculative(ref(99, 20*extraBlock, extraBlock), 19*extraBlock); !ok {
 				r.Error("no space for a prefetch")
 			}
-			r.wantBlocks("after a prefetch", model, 30, 30)
+			r.wantBlocks("after a prefetch", model, 1, 1)
 			r.add(70*extraBlock, false)
 			r.wantBlocks("after demand", model, 0, 0)
 		})
 	}
 }
 
-// TestExtraCopiesTakeHalf checks that a flood of extra copies displaces the oldest of them, in the
-// whole cache and in a share of 38 blocks.
-func TestExtraCopiesTakeHalf(t *testing.T) {
-	for limit, kept := range map[float64]int{0: 25, 0.5: 18} {
-		runExtraRig(t, fmt.Sprint(limit), "lru", func(r *extraRig) {
-			if limit > 0 {
+// TestFloodOfExtraCopies checks how much idle and active data extra copies displace before they
+// displace each other, in the whole cache and in a share of 38 blocks.
+func TestFloodOfExtraCopies(t *testing.T) {
+	for _, tc := range []struct {
+		limit  float64
+		unused time.Duration
+		kept   int
+	}{{0, 2 * time.Minute, 25}, {0.5, 2 * time.Minute, 18}, {0, 0, 63}, {0.5, 0, 32}} {
+		runExtraRig(t, fmt.Sprint(tc), "lru", func(r *extraRig) {
+			if tc.limit > 0 {
 				r.s.SetShares(&proto.ShareTable{Version: 1, Entries: []*proto.ShareTable_Entry{
-					{Id: 7, Max: limit, Roots: []*proto.ShareTable_Root{{UfsPath: "team"}}},
+					{Id: 7, Max: tc.limit, Roots: []*proto.ShareTable_Root{{UfsPath: "team"}}},
 				}})
 			}
 
-			own, old := r.add(100*extraBlock, false), r.add(10*extraBlock, true)
+			own := r.add(100*extraBlock, false)
+			r.sleep(tc.unused)
+			old := r.add(10*extraBlock, true)
 			r.sleep(time.Second)
 			r.add(300*extraBlock, true)
 			r.sleep(time.Second)
-			r.wantBlocks("the newest copy", r.add(10*extraBlock, true), 10, 10)
+			r.wantBlocks("the newest copy", r.add(4*extraBlock, true), 4, 4)
 			r.wantBlocks("the oldest copy", old, 0, 0)
-			r.wantBlocks("ordinary data", own, kept, 2*kept)
+			r.wantBlocks("ordinary data", own, tc.kept, tc.kept*3/2)
 		})
 	}
 }

@@ -60,16 +60,17 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 // victim removes the next block to evict from a tier's policies and returns it, if any. It
 // considers the given shares in order, and prefers:
 //
-//  1. extra copies that are not in demand, or take too much space
+//  1. extra copies that are not in demand, or exceed maxExtraShare
 //  2. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
 //  3. blocks that a plan has finished with
-//  4. the choice of the policy
-//  5. unread blocks, and then extra copies in demand
+//  4. while extra copies exceed minExtraShare, all idle blocks and then those copies
+//  5. the choice of the policy
+//  6. unread blocks, and then extra copies in demand
 //
-// Unless the need is urgent, it spares the fifth kind and, while there is a plan, the fourth: the
+// Unless the need is urgent, it spares the sixth kind and, while there is a plan, the fifth: the
 // plan will soon have finished with more blocks. The caller must hold mu.
 func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.BlockID, bool) {
-	if key, ok := ix.excessExtra(shares, tierIndex); ok {
+	if key, ok := ix.excessExtra(shares, tierIndex, maxExtraShare); ok {
 		return key, true
 	}
 
@@ -82,6 +83,13 @@ func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.Blo
 		if key, ok := sh.policies[tierIndex].EvictNeededFrom(finishedFrom, ix.evictable); ok {
 			return ix.chosen(key, ix.evictable), true
 		}
+	}
+
+	if extra, ok := ix.excessExtra(shares, tierIndex, minExtraShare); ok {
+		if key, ok := ix.idleVictim(shares, tierIndex, true); ok {
+			return key, true
+		}
+		return extra, true
 	}
 
 	if planning && !urgent {

@@ -33,6 +33,8 @@ const (
 	hotFor = 30 * time.Second
 	// blockLifetime is how long the tree and the assignments of a block outlast their last use.
 	blockLifetime = time.Minute
+	// joinRingWait is how long Join waits for a new list of workers. It can do without.
+	joinRingWait = 10 * time.Millisecond
 
 	// A relay gets as many readers from other machines as would read relayBytes of the block
 	// together, and at most maxRelayReaders.
@@ -248,16 +250,21 @@ func (b *block) rank(ring *placement.Ring, id dfs.BlockID) {
 
 // Join adds the worker at address to the tree of the block at offset, and returns its ancestors,
 // the parent first. It returns ResourceExhausted if the tree is full.
-func (r *Root) Join(file *blockstore.Ref, offset int64, address, zone string) ([]string, error) {
+func (r *Root) Join(ctx context.Context, file *blockstore.Ref, offset int64, address, zone string) ([]string, error) {
+	ctx, cancel := r.h.WithTimeout(ctx, joinRingWait)
+	defer cancel()
+
+	ring := r.c.Ring(ctx)
 	now := r.h.Now()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
 	b := r.use(file.BlockAt(offset), now)
-	if b.tree == nil {
+	if b.tree == nil || b.tree.hasLostMember(ring) {
 		b.tree = newTree(r.c.Address, r.c.Zone, file.Length)
 	}
+	b.tree.ring = ring
 
 	position, ok := b.tree.join(address, zone)
 	if !ok {

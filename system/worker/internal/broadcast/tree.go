@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/placement"
 )
 
 // The first workers of a tree form a chain, in which each sends one copy, so that all receive at
@@ -23,10 +24,12 @@ const (
 
 // tree holds the workers that have asked for one block. A parent has always asked before its child,
 // so it is usually ahead of it. A member never moves. If it fails, its children turn to the next of
-// their ancestors.
+// their ancestors. Once it has left the cluster, later workers start a new tree.
 type tree struct {
 	members []member // in order of arrival; the first is the root
 	chain   int      // the number of workers in the chain, besides the root
+
+	ring *placement.Ring // the live workers at the last join, or nil
 }
 
 type member struct {
@@ -84,4 +87,20 @@ func (t *tree) ancestors(index int) (addresses []string) {
 		addresses = append(addresses, t.members[index].address)
 	}
 	return addresses
+}
+
+// hasLostMember reports whether a member was live at the last join, and is not in ring.
+func (t *tree) hasLostMember(ring *placement.Ring) bool {
+	if t.ring == nil || ring == nil || t.ring == ring {
+		return false
+	}
+
+	lost := map[string]bool{}
+	for _, w := range t.ring.Workers() {
+		lost[w.Address] = true
+	}
+	for _, w := range ring.Workers() {
+		delete(lost, w.Address)
+	}
+	return slices.ContainsFunc(t.members, func(m member) bool { return lost[m.address] })
 }

@@ -62,7 +62,9 @@ func (s *Server) readForPeer(q *proto.ReadForPeerRequest, stream grpc.ServerStre
 }
 
 // JoinBroadcast implements proto.DataServer.
-func (s *Server) JoinBroadcast(_ context.Context, q *proto.JoinBroadcastRequest) (*proto.JoinBroadcastResponse, error) {
+func (s *Server) JoinBroadcast(
+	ctx context.Context, q *proto.JoinBroadcastRequest,
+) (*proto.JoinBroadcastResponse, error) {
 	ref, err := fetch.Ref(q.File)
 	if err != nil {
 		return nil, rpc.ToStatus(err)
@@ -72,7 +74,7 @@ func (s *Server) JoinBroadcast(_ context.Context, q *proto.JoinBroadcastRequest)
 			"the request needs the caller's address and an offset within the file"))
 	}
 
-	ancestors, err := s.c.Root.Join(ref, q.Offset, q.Address, q.Zone)
+	ancestors, err := s.c.Root.Join(ctx, ref, q.Offset, q.Address, q.Zone)
 	return &proto.JoinBroadcastResponse{Ancestors: ancestors}, rpc.ToStatus(err)
 }
 

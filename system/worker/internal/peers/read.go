@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -29,10 +30,13 @@ type Transfer struct {
 	Ref       *blockstore.Ref // the same file
 	Next, End int64
 	// Deliver receives the verified bytes from Next to the end of their page or of the range, and
-	// must free them. cached is false if they have just come from the under store.
+	// must free them. cached is false if they have just come from the under store. It must not
+	// wait for a client.
 	Deliver func(data *rpc.PageBuffer, cached bool) error
 
 	err error // what no other source would avoid
+	// silence is the time.Duration for which the current source has been silent, in all.
+	silence atomic.Int64
 }
 
 func (t *Transfer) ended() bool { return t.Next == t.End || t.err != nil }
@@ -119,7 +123,7 @@ func (c *Client) read(ctx context.Context, t *Transfer, from source) error {
 	watched, cancel := c.h.WithCancel(ctx)
 	defer cancel()
 
-	w := &watchdog{c: c, source: from, peer: p, file: t.File}
+	w := &watchdog{c: c, source: from, peer: p, file: t.File, totalSilence: &t.silence}
 	w.awaited.Store(t.Next)
 	c.h.Go("watch-peer", func() {
 		defer cancel()
@@ -129,6 +133,10 @@ func (c *Client) read(ctx context.Context, t *Transfer, from source) error {
 	err = c.receive(watched, stub, t, w)
 	if verdict := w.verdict.Load(); err != nil && verdict != nil {
 		err = *verdict
+	}
+
+	if err != nil && !concernsData(err) {
+		t.silence.Store(0)
 	}
 
 	switch {

@@ -26,7 +26,7 @@ const (
 	gracePages  = 4
 	minGrace    = 200 * time.Millisecond
 
-	// maxOptionalSilence is how long an optional source may be silent during one stream, in all.
+	// maxOptionalSilence is how long an optional source may be silent during one transfer, in all.
 	maxOptionalSilence = 3 * time.Second
 	// maxPageWait limits the wait for one page. It exceeds the root's timeout for the under store,
 	// whose error therefore arrives first.
@@ -47,13 +47,14 @@ type watchdog struct {
 	peer *peer
 	file *proto.FileRef
 
+	totalSilence *atomic.Int64 // see Transfer.silence
+
 	awaited atomic.Int64          // the offset that the stream waits for, or nothingAwaited
 	verdict atomic.Pointer[error] // why the stream was given up
 
 	// These fields belong to run.
-	silence      silence
-	totalSilence time.Duration
-	grace        time.Duration // from the last sample
+	silence silence
+	grace   time.Duration // from the last sample
 }
 
 // silence is a period in which the peer has sent nothing on any stream. The streams of a connection
@@ -100,12 +101,12 @@ func (w *watchdog) run(ctx context.Context) {
 func (w *watchdog) checkSilence(ctx context.Context, offset int64) error {
 	s := &w.silence
 	s.length += tick
-	w.totalSilence += tick
+	total := time.Duration(w.totalSilence.Add(int64(tick)))
 
 	switch {
-	case w.optional && w.totalSilence < maxOptionalSilence:
+	case w.optional && total < maxOptionalSilence:
 		return nil
-	case w.optional && s.length == w.totalSilence:
+	case w.optional && s.length == total:
 		return dfs.Errorf(dfs.Unavailable, opRead, w.address, "it sent nothing for %v", s.length)
 	case w.optional || (s.deadline > 0 && s.length >= s.deadline):
 		probeSlow.Reached(w.c.h)
@@ -116,13 +117,14 @@ func (w *watchdog) checkSilence(ctx context.Context, offset int64) error {
 		return err
 	case s.deadline == 0 && s.length >= max(w.grace, s.lastSample+min(s.lastSample, pingInterval)):
 		s.lastSample = s.length
-		w.compare(ctx, offset)
+		return w.compare(ctx, offset)
 	}
 	return nil
 }
 
-// compare sets the deadline of the silence if the next working ancestor has the awaited page.
-func (w *watchdog) compare(ctx context.Context, offset int64) {
+// compare sets the deadline of the silence if the next working ancestor has the awaited page. It
+// returns an error if it finds that the peer does not respond.
+func (w *watchdog) compare(ctx context.Context, offset int64) error {
 	for _, address := range w.ancestors {
 		if w.c.hasFailed(address) {
 			continue
@@ -132,14 +134,41 @@ func (w *watchdog) compare(ctx context.Context, offset int64) {
 		found, err := w.sample(ctx, address, offset, sampleBytes)
 		if err != nil && ctx.Err() == nil {
 			w.c.record(address, err)
+			if w.c.h.Now().Sub(began) >= callTimeout {
+				return w.pingRelays(ctx, offset)
+			}
 		}
 
 		if found {
 			w.grace = max(w.c.h.Now().Sub(began)*(gracePages*dfs.PageSizeBytes/sampleBytes), minGrace)
 			w.silence.deadline = w.silence.length + w.grace
 		}
-		return
+		break
 	}
+	return nil
+}
+
+// pingRelays pings the peer and the relays above it, and returns the peer's error. Machines often
+// vanish together, and waiting for each in turn would exceed the client's timeout.
+func (w *watchdog) pingRelays(ctx context.Context, offset int64) error {
+	g := host.NewGroup(w.c.h, 0)
+	for _, address := range w.ancestors[:len(w.ancestors)-1] {
+		if w.c.hasFailed(address) {
+			continue
+		}
+
+		// A group without a limit never rejects a goroutine.
+		_ = g.Go(ctx, "ping-relay", func() error {
+			if _, err := w.sample(ctx, address, offset, 1); err != nil && ctx.Err() == nil {
+				w.c.record(address, err)
+			}
+			return nil
+		})
+	}
+
+	_, err := w.sample(ctx, w.address, offset, 1)
+	_ = g.Wait(context.WithoutCancel(ctx)) // Each ping has a timeout.
+	return err
 }
 
 // sample reads a few bytes from a peer's cache, and reports whether it has them.

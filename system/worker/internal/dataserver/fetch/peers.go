@@ -64,3 +64,29 @@ func (f *Fetcher) readFromHolders(ctx context.Context, t *peers.Transfer) error 
 	}
 	return f.c.Peers.ReadFromHolders(ctx, t, f.c.Holders(ctx, t.Ref.BlockAt(t.Next)))
 }
+
+// forwardFromHolders serves what other workers have cached, up to the offset end. It ends each
+// request before it delivers the page. A client that stops receiving would otherwise hold a
+// stream's window of memory here, and one of the streams that the peer grants to all workers.
+func (r *reader) forwardFromHolders(end int64) error {
+	t := &peers.Transfer{File: r.q.File, Ref: r.ref, Next: r.next}
+	for r.next < end {
+		var page *rpc.PageBuffer
+		_, pageEnd := r.ref.PageSpan(r.next)
+		t.End = min(pageEnd, end)
+		t.Deliver = func(data *rpc.PageBuffer, _ bool) error {
+			page = data
+			return nil
+		}
+		if err := r.f.readFromHolders(r.ctx, t); page == nil {
+			return err
+		}
+
+		err := r.deliverFetched(page.Bytes(), page, true)
+		page.Free()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -11,7 +11,6 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
-	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
 var (
@@ -320,12 +319,7 @@ func (r *reader) nextCached() int64 {
 // readUncached serves a read from holders or the store, up to the offset end. The read is not
 // shared with other readers and buffers only one page.
 func (r *reader) readUncached(end int64) error {
-	t := &peers.Transfer{File: r.q.File, Ref: r.ref, Next: r.next, End: end}
-	t.Deliver = func(buffer *rpc.PageBuffer, cached bool) error {
-		defer buffer.Free()
-		return r.deliverFetched(buffer.Bytes(), buffer, cached)
-	}
-	if err := r.f.readFromHolders(r.ctx, t); err != nil || r.next == end {
+	if err := r.forwardFromHolders(end); err != nil || r.next == end {
 		return err
 	}
 
