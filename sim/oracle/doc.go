@@ -22,6 +22,8 @@
 //	Labels            immutable versions  content attributes change together with the bytes
 //	DatasetSnapshots  immutable versions  a dataset snapshot keeps the files that it recorded
 //	Contents          cache integrity     every byte read belongs to the right write
+//	Broadcast         cache integrity     concurrent readers get one version, from one fetch
+//	ExtraCopies       bounded resources   an extra copy is evictable, and is not a replica
 //	WholeValues       immutable versions  a descriptor reads one version that was current at open
 //	AppendLog         exactly-once        appended records appear once, whole and in order
 //	LockedCounter     linearizability     no increment under flock is lost

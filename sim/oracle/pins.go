@@ -9,9 +9,12 @@ import (
 
 // Pins checks that workers do not evict pinned pages. It tracks file versions that were pinned
 // before any page was cached. A worker that holds such a page must keep it for as long as the
-// version is tracked and the worker neither restarts nor hands blocks over. Extra copies are not
-// pinned.
+// version is tracked and the worker does not restart, unless it hands the page over to a worker
+// that pins it. Extra copies are not pinned.
 type Pins struct {
+	// Taken reports whether a worker other than from has pinned a page, or may have lost it since.
+	Taken func(from string, ref *blockstore.Ref, offset int64) bool
+
 	log     *Log
 	tracked []*trackedFile
 }
@@ -74,19 +77,18 @@ func (o *Pins) Check(
 			*h = cachedPages{worker: worker, process: process, inherited: pages}
 		}
 
-		if n := store.Counters.HandedOverBlocks.Load(); n != h.handedOver {
-			h.handedOver = n
-			h.pages = nil
-		}
-
+		handedOver := store.Counters.HandedOverBlocks.Load()
 		badPages := store.Counters.BadPages.Load()
 		for _, at := range h.pages {
 			torn := badPages > h.badPages && slices.Contains(h.inherited, at)
-			if !slices.Contains(pages, at) && !torn && !damaged(ref.File, at) {
-				o.log.Report("pins", "worker %s: the page at %d of %s was evicted although it is pinned",
+			moved := handedOver > h.handedOver && o.Taken(worker, ref, at)
+			if !slices.Contains(pages, at) && !torn && !moved && !damaged(ref.File, at) {
+				o.log.Report("pins", "worker %s: the page at %d of %s was given up although it is pinned",
 					worker, at, w.status.Path)
 			}
 		}
+
 		h.pages, h.badPages = pages, badPages
+		h.handedOver = handedOver
 	}
 }

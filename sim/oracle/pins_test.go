@@ -19,21 +19,21 @@ type memNode struct {
 
 func (n memNode) FileSystem() host.FileSystem { return n.fs }
 
+func openStore(t *testing.T) *blockstore.Store {
+	s, err := blockstore.Open(t.Context(), memNode{host.NewReal(), vfs.NewMem()},
+		blockstore.Config{ScrubBytesPerSecond: -1,
+			Tiers: []tier.Config{{Name: "MEM", Dir: "/MEM", CapacityBytes: 16 << 20}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s
+}
+
 // TestPins checks that an evicted pinned page is reported once, and is not reported after a
 // restart, a disk fault or Untrack.
 func TestPins(t *testing.T) {
 	const page = dfs.PageSizeBytes
-	open := func() *blockstore.Store {
-		s, err := blockstore.Open(t.Context(), memNode{host.NewReal(), vfs.NewMem()},
-			blockstore.Config{ScrubBytesPerSecond: -1,
-				Tiers: []tier.Config{{Name: "MEM", Dir: "/MEM", CapacityBytes: 16 << 20}}})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(s.Close)
-		return s
-	}
-
 	status := &dfs.FileStatus{ID: 4, Version: 2, Path: "/pinned", Length: 3*page - 5, BlockSize: 2 * page}
 	ref := &blockstore.Ref{
 		File: status.File(), Length: status.Length, BlockSize: status.BlockSize, Persisted: true, Pinned: true,
@@ -47,13 +47,13 @@ func TestPins(t *testing.T) {
 	intact := func(dfs.FileVersion, int64) bool { return false }
 	b, _ := newLog()
 	o := NewPins(b)
-	s := open()
+	s := openStore(t)
 	o.Track(status)
 	o.Check("w1", 1, s, intact)
 	fill(s, 0)
 	fill(s, 2*page)
 	o.Check("w1", 1, s, intact)
-	o.Check("w2", 1, open(), intact)
+	o.Check("w2", 1, openStore(t), intact)
 	expect(t, b, "pages added, and another worker has none")
 	s.Free(status.ID, 0)
 	o.Check("w1", 1, s, intact)
@@ -71,7 +71,7 @@ func TestPins(t *testing.T) {
 		"untracked": {process: 1, forget: true}, "torn by a crash (seed 709)": {process: 1, torn: true},
 	} {
 		o := NewPins(b)
-		s := open()
+		s := openStore(t)
 		o.Track(status)
 		fill(s, 0)
 		o.Check("w1", 1, s, intact)

@@ -51,6 +51,7 @@ type Store struct {
 	rng    *rand.Rand
 	counts Counts
 	below  map[string]*uint64 // see CountBelow
+	sent   map[string]*int64  // see CountReadBytes
 
 	faultsChanged *sched.Event // set and replaced by SetFaults
 
@@ -168,6 +169,15 @@ func (s *Store) CountBelow(dir string) *uint64 {
 	}
 	s.below[dir] = new(uint64)
 	return s.below[dir]
+}
+
+// CountReadBytes returns a counter of the bytes that are later read from the file at path.
+func (s *Store) CountReadBytes(path string) *int64 {
+	if s.sent == nil {
+		s.sent = map[string]*int64{}
+	}
+	s.sent[path] = new(int64)
+	return s.sent[path]
 }
 
 // On returns a handle through which n accesses the store. Handles are stateless and need not be

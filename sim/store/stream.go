@@ -34,6 +34,9 @@ func (h *handle) transferChunk(ctx context.Context, op, path string, size int, t
 		h.s.counts.WrittenBytes += uint64(size)
 	} else {
 		h.s.counts.ReadBytes += uint64(size)
+		if sent := h.s.sent[path]; sent != nil {
+			*sent += int64(size)
+		}
 	}
 	return nil
 }

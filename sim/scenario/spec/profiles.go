@@ -39,7 +39,7 @@ var leaderFaults = []string{KindKillLeader, KindCutLeader, "pause-leader", "deny
 // seeds runs each of them.
 var profiles = slices.Concat(
 	commonProfiles, []Profile{fuseProfile, permissionsProfile},
-	commonProfiles, []Profile{snapshotsProfile, permissionsProfile},
+	commonProfiles, []Profile{snapshotsProfile, permissionsProfile, peersProfile},
 )
 
 var commonProfiles = []Profile{
@@ -222,6 +222,36 @@ var snapshotsProfile = Profile{
 		s.Duration = 45 * time.Second // A removal takes more than 10 s.
 		s.Workers, s.Clients = 2+rng.IntN(2), 2+rng.IntN(2)
 		s.Rate /= 4
+	},
+}
+
+// peersProfile covers the traffic between workers: broadcasts, and the handovers that follow when a
+// worker leaves or returns.
+var peersProfile = Profile{
+	name:           "peers",
+	operations:     []string{"read", "pin"},
+	moreOperations: []string{"write", "overwrite", "free", "remove"},
+	oneOf:          []string{"restart-worker", "pause-worker", "cut-worker", "slow-connection", KindRetireWorker},
+	moreFaults: []string{
+		"wipe-worker", "cut-worker", "slow-connection", "stall-disk", "silent-corruption", KindKillLeader, KindBrownout,
+	},
+	calmOdds: 4,
+	configure: func(s *Scenario, rng *rand.Rand) {
+		s.Workers, s.Clients = 3+rng.IntN(4), 3
+		s.Rate = 2
+		s.Mix["broadcast"] = 10
+		s.WorkerLostAfter = 5 * time.Second
+		s.Hardware.NIC = 50 << 20 // Slow links let faults and changes hit a transfer.
+		if rng.IntN(4) == 0 {
+			s.WorkerCache = Size(6+rng.IntN(10)) * dfs.PageSizeBytes
+		}
+
+		for _, path := range host.BuggifyPoints() {
+			concernsPeers := strings.Contains(path, "to a peer") || strings.Contains(path, "block is hot")
+			if concernsPeers && rng.IntN(2) == 0 && !slices.Contains(s.Buggify, path) {
+				s.Buggify = append(s.Buggify, path)
+			}
+		}
 	},
 }
 

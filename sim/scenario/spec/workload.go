@@ -167,6 +167,6 @@ func OperationNames() []string {
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
 		"external-symlink", "ttl", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
-		"share", "tenants", "symlinks", "compaction", "snapshot",
+		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast",
 	}, FUSEOperations...)
 }

@@ -25,7 +25,11 @@ type Checker struct {
 }
 
 // New returns a Checker for the files of the given users.
-func New(r *state.State, users *user.Population) *Checker { return &Checker{State: r, users: users} }
+func New(r *state.State, users *user.Population) *Checker {
+	c := &Checker{State: r, users: users}
+	r.Pins.Taken = c.pinTaken
+	return c
+}
 
 // finalCheckTimeout limits the virtual time of the final check. Only a cluster that hangs reaches
 // it.
@@ -80,10 +84,35 @@ func (c *Checker) checkWorkers() {
 
 		oracle.Shares{Log: c.Violations}.CheckAccounts(n.Name(), w.Store())
 		c.Pins.Check(n.Name(), w, w.Store(), func(f dfs.FileVersion, offset int64) bool {
-			return c.Durable.WasHit(f, c.Disks.Of(i), offset, offset+dfs.PageSizeBytes) || c.Disks.Unreadable(i, f) ||
-				c.Disks.ByWorker[i].SegmentsHit
+			return c.pageDamaged(i, f, offset)
 		})
 	}
+}
+
+// pageDamaged reports whether a disk fault may have affected a page on the i-th worker.
+func (c *Checker) pageDamaged(i int, f dfs.FileVersion, offset int64) bool {
+	return c.Durable.WasHit(f, c.Disks.Of(i), offset, offset+dfs.PageSizeBytes) || c.Disks.Unreadable(i, f) ||
+		c.Disks.ByWorker[i].SegmentsHit
+}
+
+// pinTaken implements oracle.Pins.Taken.
+func (c *Checker) pinTaken(from string, ref *blockstore.Ref, offset int64) bool {
+	for i, n := range c.Cluster.Workers {
+		if n.Name() == from {
+			continue
+		}
+
+		w := c.Cluster.Worker(i)
+		start := c.workerStarts[i]
+		crashed := w == nil || w != start.w || c.World.Sched.Elapsed()-start.at <= workerCheckInterval
+		if crashed || c.pageDamaged(i, ref.File, offset) {
+			return true
+		}
+		if s := w.Store(); s.Has(ref, offset) && !s.IsExtra(ref.BlockAt(offset)) && s.CachedBlocks(ref.File).Pinned {
+			return true
+		}
+	}
+	return false
 }
 
 // reachesLeader reports whether a worker can communicate with a leader. If it cannot, a restarted
@@ -143,7 +172,31 @@ func (c *Checker) Settle(ctx context.Context, jobs []measure.JobOutcome) error {
 	if err := c.checkReplicas(ctx, j.replicated); err != nil {
 		return err
 	}
-	return c.CheckBlocks(ctx, j.versions, j.bounded)
+	if err := c.CheckBlocks(ctx, j.versions, j.bounded); err != nil {
+		return err
+	}
+	return c.checkIdleWorkers(ctx)
+}
+
+// checkIdleWorkers checks that the fetches of each worker end, and then checks its extra copies.
+func (c *Checker) checkIdleWorkers(ctx context.Context) error {
+	for i, n := range c.Cluster.Workers {
+		w := c.Cluster.Worker(i)
+		if w == nil {
+			continue
+		}
+
+		for round := 0; round < maxReportRounds && w.Fetcher().InFlight() > 0; round++ {
+			if err := c.Step(ctx, workerCheckInterval); err != nil {
+				return err
+			}
+		}
+
+		oracle.Leaks{Log: c.Violations}.Check("page fetches on "+n.Name(), w.Fetcher().InFlight(), 0)
+		reported, _, _ := w.Store().ListBlocks(blockstore.Cursor{}, 1<<30)
+		oracle.ExtraCopies{Log: c.Violations}.Check(n.Name(), w.Store(), reported)
+	}
+	return nil
 }
 
 // Step runs the simulation for d. It returns an error if the simulation failed or ctx is done.
@@ -228,7 +281,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32,
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "link", "mirror", "external-create", "external-symlink",
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
-	"compaction",
+	"compaction", "broadcast",
 	"tenants", "symlinks", "snapshot",
 }
 

@@ -19,6 +19,7 @@ type Operation func(ctx context.Context, u *user.User) error
 var ByName = map[string]Operation{
 	"activity":           activity,
 	"append":             appendRecord,
+	"broadcast":          broadcast,
 	"cache-advice":       cacheAdvice,
 	"chmod":              chmod,
 	"atomic-write":       atomicWrites,
