@@ -35,6 +35,7 @@ type content struct {
 
 	fromRootBytes   atomic.Int64              // streamed sequentially, and not by a relay, since the last referral
 	localCopyMissed atomic.Pointer[time.Time] // when openLocalCopy last found nothing
+	rootMissed      atomic.Bool               // a short-circuit read from a root on this machine has failed
 
 	mu  sync.Mutex
 	ref *pb.FileRef // never modified, but replaced when the file becomes persisted

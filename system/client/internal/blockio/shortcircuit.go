@@ -132,6 +132,7 @@ func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte
 	t.releaseExtent(part, err != nil)
 	if err != nil {
 		t.localCopyMissed.Store(new(t.c.core.Host.Now()))
+		t.rootMissed.Store(true)
 		t.c.core.shortCircuit.record(localSource{part.address, isSmallPersisted(t.status)}, false)
 		return 0
 	}
@@ -228,20 +229,26 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 		return nil
 	}
 
-	if candidates[0].Machine != t.c.core.Config.Machine {
+	rootIsHere := candidates[0].Machine == t.c.core.Config.Machine
+	if !rootIsHere {
 		if part := t.openLocalCopy(ctx, readType, offset); part != nil {
 			return part
 		}
 	}
 
+	// A large file asks despite the misses of earlier reads, until it has missed itself.
+	// Passthrough needs every byte to be read locally.
+	insist := rootIsHere && t.status.Length >= minLocalCopyBytes && !t.rootMissed.Load()
 	source := localSource{candidates[0].Address, isSmallPersisted(t.status)}
-	if !sc.worthAsking(source) {
+	if !insist && !sc.worthAsking(source) {
 		return nil
 	}
 
 	part := t.openExtent(ctx, source.address, readType, offset)
 	if part != nil {
 		sc.markLocal(source)
+	} else if insist {
+		t.rootMissed.Store(true)
 	}
 	if part != nil || sc.open.Load() < maxLocalExtents {
 		sc.record(source, part != nil)
