@@ -12,8 +12,8 @@ import (
 // binary tree, which runs at half that speed and grows only logarithmically deep.
 const (
 	maxChain = 16
-	// chainBytesPerHop keeps the delay of the chain below an eighth of the time for the file.
-	chainBytesPerHop = 8 * dfs.PageSizeBytes
+	// chainBytesPerHop keeps the delay of the chain below a quarter of the time for the file.
+	chainBytesPerHop = 4 * dfs.PageSizeBytes
 
 	fanout = 2
 	// The root has one child, because it has also served the readers that made the block hot.
