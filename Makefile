@@ -152,7 +152,7 @@ test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker 
 	  ! grep -rh '' $(RACES) && exit $$code
 
 INTEGRATION := $(addprefix test-,python s3 programs minio snapshots ufs huggingface webhdfs rest web java spark trino security metrics \
-  csi chart packages vm pjdfstest peers)
+  csi chart packages vm pjdfstest peers broadcast)
 
 test-integration: ## Run all suites below. Each installs what it can, and fails if something is missing.
 	$(MAKE) --keep-going $(INTEGRATION)
@@ -258,7 +258,11 @@ test-peers: ## Check that the benchmarks drive Alluxio, rclone and s3fs correctl
 	$(INSTALL)/debian s3fs fuse3
 	$(INSTALL)/clients $(BIN)/clients rclone
 	$(INSTALL)/alluxio $(BIN)/alluxio
-	PATH="$(BIN)/clients/rclone/bin:$$PATH" FOREBAY_ALLUXIO=$(BIN)/alluxio $(ISOLATED_SUITE) $(call tagged,integration,./bench)
+	PATH="$(BIN)/clients/rclone/bin:$$PATH" FOREBAY_ALLUXIO=$(BIN)/alluxio $(ISOLATED_SUITE) $(call tagged,integration,./bench/testbed ./bench/internal/alluxio)
+
+test-broadcast: ## Load one file on 8 real nodes with limited links, and on 1,000 simulated ones. Needs root and /dev/fuse.
+	$(INSTALL)/debian iproute2
+	$(SUITE) -p 1 -run '^(TestEightNodes|TestThousandNodes)$$' ./bench/internal/broadcast ./sim/cluster
 
 suites: ## List the targets that the GitHub workflow runs.
 	@echo lint test test-e2e demo sim lincheck lincheck-contents test-race test-crash test-namespace test-tutorial $(INTEGRATION)

@@ -66,7 +66,7 @@ func All() []Experiment {
 		imageNetScale(), cacheScale(), cacheChurn(), datasetSnapshots(),
 		smallFiles(), recommendation(), frameworks(), mlperf(), mountPeers(), alluxioPeer(), largeNamespace(),
 		largeTrees(), treeRemoval(), importFailover(), gateways(), stores(), remoteData(), securityCost(),
-		sparkQueries(), orderedTraining(), javaReads(), scaling(),
+		sparkQueries(), orderedTraining(), javaReads(), scaling(), simulatedBroadcast(), realBroadcast(),
 		load(), repair(), persistence(), journal(), failovers(), catchUp(), lincheck(), simulatorFidelity(), mutants(),
 		evictionPolicies(), cacheAdvice(), soakTest(), overloadedMasters(), metastableFailures(),
 	}, simulatorStudies()...)

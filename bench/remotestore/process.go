@@ -77,7 +77,7 @@ func child(dir string) error {
 		}
 
 		if q.Computed != nil {
-			proxy.computed.Store(q.Computed)
+			proxy.Compute(*q.Computed)
 			debug.SetGCPercent(800) // The heap is tiny, and the measured system needs the CPU.
 		}
 

@@ -139,6 +139,9 @@ func NewProxy(upstream string, m Model) (*Proxy, error) {
 	return p, p.SetModel(m)
 }
 
+// Compute answers later requests from set, which must be valid. See [Store.Compute].
+func (p *Proxy) Compute(set DataSet) { p.computed.Store(&set) }
+
 // SetModel applies m to all later requests.
 func (p *Proxy) SetModel(m Model) error {
 	if err := m.Check(); err != nil {

@@ -33,6 +33,7 @@ type nic struct {
 	rate             float64 // bytes per second; unlimited if not positive
 	sendFree         int64   // when the send queue becomes empty
 	receiveFree      int64
+	sentBytes        int64
 }
 
 // Net carries messages between nodes. Its faults may be changed at any time. It models whole
@@ -280,6 +281,8 @@ func (n *Net) carry(from, to *nic, size int) int64 {
 	if from == to { // loopback bypasses the NIC
 		return now
 	}
+
+	from.sentBytes += int64(size)
 	return max(occupy(&from.sendFree, now, size, from.rate), occupy(&to.receiveFree, now, size, to.rate))
 }
 
@@ -331,6 +334,9 @@ func (n *Node) ReserveNIC(size int, out bool) time.Duration {
 	now := int64(n.w.Sched.Elapsed())
 	return time.Duration(occupy(free, now, size, n.nic.rate) - now)
 }
+
+// SentBytes returns the bytes that the node has sent to other nodes.
+func (n *Node) SentBytes() int64 { return n.nic.sentBytes }
 
 // NICRate returns the NIC's bandwidth in bytes per second in each direction. A negative rate means
 // unlimited.
