@@ -72,7 +72,7 @@ func TestChunksAreValidated(t *testing.T) {
 			s := &rangeStream{
 				content: newContent(c, &dfs.FileStatus{}),
 				c:       c.core, worker: w, stream: &scriptedReads{chunks: tt.chunks, end: tt.end}, cancel: cancel,
-				page: rpc.NewReadPage(), next: 10, end: 20,
+				page: rpc.NewReadPage(), next: 10, end: 20, request: &pb.ReadRequest{},
 				stall: c.core.newStallDetector(ctx, cancel),
 			}
 			defer s.close()
