@@ -94,7 +94,7 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 	defer cancel()
 
 	for _, step := range []func(context.Context) error{
-		c.issueCertificates, c.startNetwork, c.startStore, c.startMaster, c.startWorkers, c.startMounts,
+		c.issueCertificates, c.startNetwork, c.startStore, c.startMaster, c.startWorkers, settle, c.startMounts,
 	} {
 		if err := step(ctx); err != nil {
 			c.Close()
@@ -209,6 +209,9 @@ func (c *Cluster) startWorkers(ctx context.Context) error {
 			"--set", fmt.Sprintf("worker.tiers=SSD:%s/cache:%dB", m.dir, 8*c.cfg.FileBytes)))
 	})
 }
+
+// settle waits for the heartbeats from which the workers learn of each other. No metric shows that.
+func settle(ctx context.Context) error { return host.NewReal().Sleep(ctx, 3*time.Second) }
 
 func (c *Cluster) startMounts(ctx context.Context) error {
 	return c.onEach(ctx, func(ctx context.Context, i int) error {
