@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -37,12 +38,21 @@ func (l AllowList) Check(uri string, options map[string]string) error {
 
 	for _, needed := range all {
 		at := allowKey(needed)
-		if !slices.ContainsFunc(l, func(entry string) bool { return strings.HasPrefix(at, allowKey(entry)) }) {
+		if !slices.ContainsFunc(l, func(entry string) bool { return covers(allowKey(entry), at) }) {
 			return dfs.Errorf(dfs.PermissionDenied, op, config.MaskURI(uri), "%s is not in the allow-list: add it to "+
 				"security.mounts on every master", config.MaskURI(needed))
 		}
 	}
 	return nil
+}
+
+// hubRevision matches the key of a revision of a Hugging Face repository, and captures the latter.
+var hubRevision = regexp.MustCompile(`^(hf:/(?:(?:models|datasets|spaces)/)?[^/@]+/[^/@]+)@`)
+
+// covers reports whether an entry allows a store. Both are results of allowKey.
+func covers(entry, store string) bool {
+	match := hubRevision.FindStringSubmatch(store)
+	return strings.HasPrefix(store, entry) || (match != nil && match[1]+"/" == entry)
 }
 
 // endpoints returns the URLs of the servers that options name.

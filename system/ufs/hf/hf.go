@@ -31,7 +31,7 @@ type store struct {
 	at       location  // its revision is the commit
 	modTime  time.Time // of every entry
 	listings *listingCache
-	signed   *signedURLs
+	sources  *sources
 }
 
 // Open opens hf://authority/path at the commit in the option ufs.OptionCommit, or else at the
@@ -56,7 +56,7 @@ func Open(ctx context.Context, h host.Host, authority, path string, given map[st
 		return nil, err
 	}
 
-	s := &store{client: c, at: at, listings: newListingCache(h), signed: newSignedURLs(h)}
+	s := &store{client: c, at: at, listings: newListingCache(h), sources: newSources(h)}
 	if err := s.resolveCommit(ctx); err != nil {
 		_ = s.Close()
 		return nil, annotate(err, opOpen, at.repository+"@"+at.revision)
@@ -112,7 +112,12 @@ type revision struct {
 
 func (s *store) getRevision(ctx context.Context) (revision, error) {
 	// Without "expand", the response names every file in the repository.
-	body, _, err := s.client.callAPI(ctx, s.at.apiPath("revision", ""), "expand=sha&expand=lastModified&expand=gated")
+	query := "expand=sha&expand=lastModified"
+	if s.at.kind != "spaces" { // The hub rejects a property that the kind of repository lacks.
+		query += "&expand=gated"
+	}
+
+	body, _, err := s.client.callAPI(ctx, s.at.apiPath("revision", ""), query)
 	if err != nil {
 		return revision{}, err
 	}

@@ -478,3 +478,28 @@ func TestRateLimits(t *testing.T) {
 	f.fails(err, dfs.Unavailable, "use a token")
 	f.sent(map[string]int{"resolve": maxAttempts})
 }
+
+func TestSpace(t *testing.T) {
+	f := start(t, hubfake.Config{Name: "spaces/o/n"})
+	f.reads(f.open("spaces/o/n"), "small", 0, 99, digits)
+}
+
+// TestParallelReadsShareSignedURL checks that readahead does not use up the hub's rate limit.
+func TestParallelReadsShareSignedURL(t *testing.T) {
+	f := start(t, hubfake.Config{SignRanges: true})
+	s := f.open("o/n")
+	var readers sync.WaitGroup
+	for reader := range int64(32) {
+		readers.Go(func() {
+			for i := range int64(10) {
+				at := (reader + i) % 10
+				f.reads(s, "large.bin", at, 1, digits[at:at+1])
+			}
+		})
+	}
+
+	readers.Wait()
+	if got := f.hub.TakeRequests(); got["resolve"] != 2 {
+		t.Errorf("got the requests %v, want two of resolve", got)
+	}
+}

@@ -8,12 +8,8 @@ import (
 	"io"
 	"net/http"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
@@ -23,10 +19,6 @@ const (
 	// maxSkipBytes limits what is skipped or buffered if a server ignores Range. It is the hub's
 	// limit for files outside LFS.
 	maxSkipBytes = 10 << 20
-
-	maxSignedURLs = 1024
-	// signedURLLifetime is how long a signed URL is reused. The hub signs them for an hour.
-	signedURLLifetime = 10 * time.Minute
 )
 
 func (s *store) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
@@ -60,39 +52,10 @@ func (s *store) Open(ctx context.Context, path string, offset, length int64) (io
 
 	if err := r.begin(response, offset); err != nil {
 		_ = response.Body.Close()
-		s.signed.remove(path)
+		s.sources.remove(path)
 		return nil, annotate(err, opRead, path)
 	}
 	return r, nil
-}
-
-// download requests a range of a file, from its signed URL if that is known and works.
-func (s *store) download(ctx context.Context, path, byteRange string) (*http.Response, error) {
-	r := s.client.resolveRequest(s.at.resolvePath(s.repositoryPath(path)), byteRange)
-	if signed := s.signed.get(path); signed != "" {
-		response, err := s.client.get(ctx, request{url: signed, pause: &s.client.signedPause, byteRange: byteRange})
-		if err == nil || ctx.Err() != nil {
-			return response, err
-		}
-
-		// The URL has expired, or was signed for only one range. Ask for one that covers the file.
-		s.signed.remove(path)
-		r.hideRange = true
-	}
-
-	response, err := s.client.get(ctx, r)
-	if err != nil {
-		return nil, err
-	}
-
-	if from := response.Request.URL; !s.client.isHub(from) {
-		s.signed.put(path, from.String())
-	} else if r.hideRange { // The hub now serves the file itself.
-		_ = response.Body.Close()
-		r.hideRange = false
-		return s.client.get(ctx, r)
-	}
-	return response, nil
 }
 
 // reader reads a range of a file. It implements ufs.Fingerprinted.
@@ -177,42 +140,3 @@ func (r *reader) Close() error { return r.body.Close() }
 
 // Fingerprint implements ufs.Fingerprinted.
 func (r *reader) Fingerprint() string { return r.file.hash }
-
-// signedURLs remembers where the hub has redirected the reads of files, so that further ranges do
-// not count against its rate limit. It is safe for concurrent use.
-type signedURLs struct {
-	h      host.Host
-	mu     sync.Mutex
-	byPath flow.RecentMap[string, signedURL]
-}
-
-type signedURL struct {
-	url     string
-	expires time.Time
-}
-
-func newSignedURLs(h host.Host) *signedURLs {
-	return &signedURLs{h: h, byPath: flow.RecentMap[string, signedURL]{Limit: maxSignedURLs}}
-}
-
-// get returns "" if no URL is known.
-func (s *signedURLs) get(path string) string {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if signed := s.byPath.Get(path); s.h.Now().Before(signed.expires) {
-		return signed.url
-	}
-	return ""
-}
-
-func (s *signedURLs) put(path, url string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.byPath.Put(path, signedURL{url: url, expires: s.h.Now().Add(signedURLLifetime)})
-}
-
-func (s *signedURLs) remove(path string) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.byPath.Delete(path)
-}

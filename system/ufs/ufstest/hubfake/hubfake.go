@@ -141,6 +141,8 @@ func (h *Hub) serve(w http.ResponseWriter, r *http.Request) {
 		refuse(w, http.StatusUnauthorized, "")
 	case files == nil:
 		refuse(w, http.StatusNotFound, "RevisionNotFound")
+	case strings.HasPrefix(name, "spaces/") && slices.Contains(r.URL.Query()["expand"], "gated"):
+		refuse(w, http.StatusBadRequest, "")
 	case method == "revision":
 		h.serveRevision(w, commit)
 	case method == "tree":
