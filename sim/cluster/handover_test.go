@@ -150,6 +150,13 @@ func (b warmCluster) wantCopies(wantAll, wantPinned int) {
 	}
 }
 
+func (b warmCluster) pinAll() {
+	b.step("pin", func(ctx context.Context) error {
+		return b.client.SetAttr(ctx, "/", client.Attributes{Recursive: true, Pinned: new(true)})
+	})
+	b.advance(settleTime)
+}
+
 func (b warmCluster) replaceLeader() {
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
@@ -507,4 +514,41 @@ func TestHandoverFromIsolatedWorker(t *testing.T) {
 	if skipped := b.retire(0); skipped != warmBlocks {
 		t.Errorf("%d blocks were skipped, want %d", skipped, warmBlocks)
 	}
+}
+
+// TestHandoverOfPinnedStrays checks that reads from workers other than the root leave no second
+// pinned copy, whether they miss or find an extra copy. Replicas that were asked for must stay.
+func TestHandoverOfPinnedStrays(t *testing.T) {
+	b := newWarmCluster(t, 3, Config{Workers: 3, Jobs: true})
+	b.pinAll()
+
+	for range 2 {
+		b.c.Workers[0].Kill()
+		b.read(warmFiles)
+		b.join(0)
+		b.advance(time.Minute)
+		b.wantCopies(warmBlocks, warmBlocks)
+	}
+
+	b.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}, Replicas: 2})
+	b.advance(time.Minute)
+	b.wantCopies(2*warmBlocks, 2*warmBlocks)
+}
+
+// TestHandoverKeepsPinnedReplicas checks that pinned files have their minimum replication after
+// their strays and old copies have been given up, and that the workers then fall silent.
+func TestHandoverKeepsPinnedReplicas(t *testing.T) {
+	b := newWarmCluster(t, 2, Config{Workers: 2, Jobs: true}, client.WithReplication(2, 0))
+	b.pinAll()
+	b.c.Workers[0].Crash()
+	b.c.Workers[0].Wipe()
+	b.advance(time.Minute)
+	b.join(0)
+	b.advance(2 * time.Minute)
+
+	for range 6 {
+		b.advance(settleTime)
+		b.wantCopies(2*warmBlocks, 2*warmBlocks)
+	}
+	b.wantSettled()
 }

@@ -215,6 +215,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 	c.Fetch.Peers = w.peers
 	c.Fetch.Holders = w.holders
+	c.Fetch.Adopted = func(b dfs.BlockID) { w.sender.AddStray(b) }
 	c.Fetch.Store = w.store
 	c.Fetch.Mount = w.mounts.get
 	c.Fetch.Logger = w.log
@@ -224,6 +225,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.Store = w.store
 	c.Data.Fetcher = w.fetcher
 	c.Data.PeerAddress = w.members.PeerAddress
+	c.Data.Loaded = func(b dfs.BlockID) { w.sender.KeepReplica(b) }
 	c.Data.Mount = w.mounts.get
 	c.Data.Logger = w.log
 

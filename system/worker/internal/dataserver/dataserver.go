@@ -38,6 +38,8 @@ type Config struct {
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
 	// PeerAddress, if not nil, returns the address of another live worker, and otherwise "".
 	PeerAddress func(context.Context, dfs.WorkerID) string
+	// Loaded, if not nil, is called when a load or a repair has cached a part of a block.
+	Loaded func(dfs.BlockID)
 	// Root finds the hot blocks. By default, the server knows no relays for them.
 	Root *broadcast.Root
 	// FDServer passes file descriptors to local clients that lack permission to open the store's

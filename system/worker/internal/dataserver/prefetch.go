@@ -64,6 +64,9 @@ func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason pr
 
 	copied := s.copyFromHolders(ctx, r)
 	fetched, err := s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
+	if err == nil && reason == proto.PrefetchReason_PREFETCH_LOAD && s.c.Loaded != nil {
+		s.c.Loaded(ref.BlockAt(r.Offset))
+	}
 	return copied + fetched, err
 }
 

@@ -35,8 +35,8 @@ var probeMoved = host.NewProbe("a worker hands a block over to its new root")
 // pass is one traversal of a worker's blocks. It belongs to the goroutine of Sender.Run.
 type pass struct {
 	*Sender
-	draining       bool // the worker is being decommissioned
-	releases       bool // the worker's own copy is not needed after a move
+	draining       bool                  // the worker is being decommissioned
+	offeredStrays  map[dfs.BlockID]stray // nil unless the pass offers only these
 	abandoned      map[dfs.WorkerID]bool
 	moved, skipped int64
 	wasted         time.Duration // in failed calls
@@ -177,7 +177,7 @@ func (p *pass) deliver(ctx context.Context, d *delivery) {
 		}
 
 		for _, b := range taken {
-			p.conclude(d, b)
+			p.conclude(ctx, d, b)
 		}
 		rest = rest[len(taken):]
 	}
@@ -300,13 +300,13 @@ func (p *pass) offer(
 }
 
 // conclude acts on the result of offering b.
-func (p *pass) conclude(d *delivery, b *offeredBlock) {
+func (p *pass) conclude(ctx context.Context, d *delivery, b *offeredBlock) {
 	switch {
 	case !b.cached:
 		p.Counters.Remaining.Add(-1)
 	case !b.ref.Persisted:
 		p.Counters.Remaining.Add(-1)
-		p.keepStray(b.id, 1)
+		p.keepStray(b.id, stray{rounds: 1})
 	case dfs.IsKind(b.err, dfs.ResourceExhausted), dfs.IsKind(b.err, dfs.InvalidArgument):
 		p.skip()
 	case b.err != nil:
@@ -317,14 +317,20 @@ func (p *pass) conclude(d *delivery, b *offeredBlock) {
 		p.moved++
 		p.Counters.Moved.Add(1)
 		p.Counters.Remaining.Add(-1)
-		p.release(b)
+		p.release(ctx, b)
 	}
 }
 
 // release turns a block that its new root has into an extra copy. It spares what may be a wanted
 // replica, unless that is pinned and would hold its space for ever. A repair reverses the change.
-func (p *pass) release(b *offeredBlock) {
-	if p.releases && (b.ref.Pinned || !p.c.Replicated(b.id.File.Inode)) {
+func (p *pass) release(ctx context.Context, b *offeredBlock) {
+	one, isStray := p.offeredStrays[b.id]
+	mayBeWanted := isStray || p.c.Replicated(b.id.File.Inode)
+	if p.draining || one.replica || (mayBeWanted && !b.ref.Pinned) {
+		return
+	}
+
+	if !p.c.isRoot(ctx, b.id) { // The placement may have changed back during the offer.
 		p.c.Store.SetExtra(b.id, true)
 	}
 }

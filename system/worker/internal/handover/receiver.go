@@ -174,7 +174,7 @@ func (r *Receiver) take(ctx context.Context, from string, b *proto.OfferedBlock)
 	if r.c.Store.Unpersisted(id.File) { // Only the leader may declare this worker's copy evictable.
 		return 0, dfs.Errorf(dfs.Conflict, opOffer, ref.Name, "block %v is not known to be persisted: retry", id)
 	}
-	if ref.Pinned && !r.isRoot(ctx, id) { // Two workers could each give up their pin for the other's.
+	if ref.Pinned && !r.c.isRoot(ctx, id) { // Two workers could each give up their pin for the other's.
 		return 0, dfs.Errorf(dfs.Conflict, opOffer, ref.Name, "block %v has another root: retry", id)
 	}
 
@@ -248,9 +248,9 @@ func checkRanges(ref *blockstore.Ref, ranges []*proto.Range) error {
 	return nil
 }
 
-func (r *Receiver) isRoot(ctx context.Context, id dfs.BlockID) bool {
-	ring := r.c.Members.Ring(ctx)
-	return ring != nil && len(ring.Workers()) > 0 && ring.First(id).ID == r.c.ID
+func (c *Config) isRoot(ctx context.Context, id dfs.BlockID) bool {
+	ring := c.Members.Ring(ctx)
+	return ring != nil && len(ring.Workers()) > 0 && ring.First(id).ID == c.ID
 }
 
 func (r *Receiver) missingBytes(ref *blockstore.Ref, ranges []*proto.Range) (missing int64) {

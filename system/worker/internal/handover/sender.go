@@ -74,8 +74,14 @@ type Sender struct {
 	mu       sync.Mutex
 	saved    placement.Standing
 	drained  drainResult
-	strays   map[dfs.BlockID]int // the rounds that each has been through
-	straysAt time.Time           // the start of the current round
+	strays   map[dfs.BlockID]stray
+	straysAt time.Time // the start of the current round
+}
+
+// stray is the state of a block that awaits an offer.
+type stray struct {
+	rounds  int  // that it has been through
+	replica bool // a load or a repair has asked for this copy
 }
 
 // drainResult is the outcome of the last pass of a decommissioning worker.
@@ -88,7 +94,7 @@ type drainResult struct {
 // NewSender returns a Sender, which does nothing until Run is called.
 func NewSender(h host.Host, c Config) *Sender {
 	return &Sender{
-		h: h, c: c, wake: host.NewQueue[struct{}](h, 1), saved: c.Members.Standing(), strays: map[dfs.BlockID]int{},
+		h: h, c: c, wake: host.NewQueue[struct{}](h, 1), saved: c.Members.Standing(), strays: map[dfs.BlockID]stray{},
 	}
 }
 
@@ -195,7 +201,7 @@ func (s *Sender) runPass(ctx context.Context) {
 
 	standing := s.c.Members.Standing()
 	final := s.c.WritesStopped()
-	p := &pass{Sender: s, draining: leaving, releases: !leaving, abandoned: map[dfs.WorkerID]bool{}}
+	p := &pass{Sender: s, draining: leaving, abandoned: map[dfs.WorkerID]bool{}}
 	if !p.run(ctx, history.Displaced(s.c.ID, standing)) {
 		return
 	}
@@ -211,17 +217,29 @@ func (s *Sender) runPass(ctx context.Context) {
 }
 
 // AddStray has a block offered to its root soon, if it is then cached and has another root.
-func (s *Sender) AddStray(id dfs.BlockID) { s.keepStray(id, 0) }
+func (s *Sender) AddStray(id dfs.BlockID) { s.keepStray(id, stray{}) }
 
-func (s *Sender) keepStray(id dfs.BlockID, rounds int) {
+// KeepReplica keeps a stray from becoming an extra copy after its offer.
+func (s *Sender) KeepReplica(id dfs.BlockID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	if one, ok := s.strays[id]; ok {
+		one.replica = true
+		s.strays[id] = one
+	}
+}
+
+func (s *Sender) keepStray(id dfs.BlockID, one stray) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	if len(s.strays) == 0 {
 		s.straysAt = s.h.Now()
 	}
-	if len(s.strays) < maxStrays && rounds < strayRounds {
-		s.strays[id] = rounds
+	if len(s.strays) < maxStrays && one.rounds < strayRounds {
+		one.replica = one.replica || s.strays[id].replica
+		s.strays[id] = one
 	}
 }
 
@@ -235,22 +253,26 @@ func (s *Sender) straysDue() bool {
 func (s *Sender) offerStrays(ctx context.Context) {
 	s.mu.Lock()
 	strays := s.strays
-	s.strays = map[dfs.BlockID]int{}
+	s.strays = map[dfs.BlockID]stray{}
 	s.mu.Unlock()
+
+	postpone := func(id dfs.BlockID) {
+		s.keepStray(id, stray{rounds: strays[id].rounds + 1, replica: strays[id].replica})
+	}
 
 	var ids []dfs.BlockID
 	for _, id := range slices.SortedFunc(maps.Keys(strays), compareBlocks) {
-		if strays[id] == 0 { // It may still be on its way into the cache.
-			s.keepStray(id, 1)
+		if strays[id].rounds == 0 { // It may still be on its way into the cache.
+			postpone(id)
 		} else if !s.c.Store.IsExtra(id) {
 			ids = append(ids, id)
 		}
 	}
 
-	p := &pass{Sender: s, draining: s.leaving.Load()}
+	p := &pass{Sender: s, draining: s.leaving.Load(), offeredStrays: strays}
 	for _, d := range p.attempt(ctx, ids) {
 		for _, id := range d.blocks {
-			s.keepStray(id, strays[id]+1)
+			postpone(id)
 		}
 	}
 	s.Counters.Remaining.Store(0)

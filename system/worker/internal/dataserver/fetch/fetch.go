@@ -57,7 +57,9 @@ type Config struct {
 	Peers *peers.Client
 	// Holders, if not nil, returns the addresses of the workers that may have a block cached. They
 	// are tried in order before the under store.
-	Holders   func(context.Context, dfs.BlockID) []string
+	Holders func(context.Context, dfs.BlockID) []string
+	// Adopted, if not nil, is called when a request has made an extra copy an ordinary one.
+	Adopted   func(dfs.BlockID)
 	Admission admission.Policy
 	Logger    *slog.Logger
 }

@@ -3,6 +3,7 @@ package fetch
 import (
 	"context"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -89,4 +90,16 @@ func (r *reader) forwardFromHolders(end int64) error {
 		}
 	}
 	return nil
+}
+
+// adopt makes a block an ordinary copy if it is an extra one.
+func (f *Fetcher) adopt(id dfs.BlockID) {
+	if !f.c.Store.IsExtra(id) {
+		return
+	}
+
+	f.c.Store.SetExtra(id, false)
+	if f.c.Adopted != nil {
+		f.c.Adopted(id)
+	}
 }

@@ -91,7 +91,7 @@ func (f *Fetcher) prefetch(
 			at = next
 		}
 
-		f.c.Store.SetExtra(ref.BlockAt(offset), false)
+		f.adopt(ref.BlockAt(offset))
 		if !missing && fetched >= prefetchRunBytes {
 			return fetched, f.writeBehind(ctx, ref, offset, end-offset)
 		} else if !missing {

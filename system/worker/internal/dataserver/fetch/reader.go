@@ -107,7 +107,7 @@ func (r *reader) fromStore() (hit bool, err error) {
 	}
 
 	if r.actsAsRoot() {
-		r.f.c.Store.SetExtra(r.ref.BlockAt(start), false)
+		r.f.adopt(r.ref.BlockAt(start))
 	}
 
 	r.f.RecordHit(r.ref, r.q.ReadType, start, end-r.next)
