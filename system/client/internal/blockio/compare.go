@@ -131,7 +131,7 @@ func (c *Client) CompareCached(
 	}
 
 	var mu sync.Mutex // guards compared and wrong
-	compareAt := func(w *Worker) error {
+	compare := func(w *Worker) error {
 		response, err := c.compareAt(ctx, w, s, drop)
 		if err != nil {
 			return dfs.Wrap(err, op, string(s.Path))
@@ -147,16 +147,20 @@ func (c *Client) CompareCached(
 	}
 
 	for _, w := range live.RankOnly(dfs.BlockID{File: s.File()}, holders) {
-		if err := compareAt(w); err != nil {
+		if err := compare(w); err != nil {
 			return compared, wrong, err
 		}
 	}
 
+	if !drop {
+		return compared, wrong, nil
+	}
+
 	// Any other worker may have an extra copy, of which the leader knows nothing.
 	others := host.NewGroup(c.core.Host, comparisonsAtOnce)
-	for i := 0; drop && err == nil && i < len(live.Workers()); i++ {
+	for i := 0; err == nil && i < len(live.Workers()); i++ {
 		if w := &live.Workers()[i]; !slices.Contains(holders, w.ID) {
-			err = others.Go(ctx, "compare", func() error { return compareAt(w) })
+			err = others.Go(ctx, "compare", func() error { return compare(w) })
 		}
 	}
 	err = cmp.Or(others.Wait(context.WithoutCancel(ctx)), err) // The calls observe ctx themselves.

@@ -120,7 +120,10 @@ func (r *Root) Refer(ctx context.Context, read Read) *proto.Relay {
 	// A reader on this machine adds no load to the network. It is referred only so that it gets the
 	// file's other blocks through its local worker, which is usually this one.
 	sameMachine := reader.Machine != "" && reader.Machine == r.c.Machine
-	if (sameMachine && read.File.Length <= read.File.BlockSize) || !r.isHot(read, !sameMachine) {
+	if sameMachine && read.File.Length <= read.File.BlockSize {
+		return nil
+	}
+	if hot := r.observe(read, !sameMachine); !hot {
 		return nil
 	}
 
@@ -148,8 +151,8 @@ func (r *Root) Refer(ctx context.Context, read Read) *proto.Relay {
 	return &proto.Relay{Id: string(w.ID), Address: w.Address, Local: local}
 }
 
-// isHot reports whether a read should be relayed. If count is set, it first adds it to the demand.
-func (r *Root) isHot(read Read, count bool) bool {
+// observe adds a read to the demand if count is set, and reports whether it should be relayed.
+func (r *Root) observe(read Read, count bool) (hot bool) {
 	now := r.h.Now()
 	id := read.File.BlockAt(read.Offset)
 	forced := buggifyHot.Taken(r.h)

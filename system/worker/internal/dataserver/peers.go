@@ -79,9 +79,10 @@ func (s *Server) JoinBroadcast(
 }
 
 const (
-	// maxAdvisedBytes is the length up to which a read of a hot block is served all the same,
+	// maxShortReadBytes is the length up to which a read of a hot block is served all the same,
 	// because a second request would cost more. The client uses the relay from its next read on.
-	maxAdvisedBytes = 64 << 10
+	maxShortReadBytes = 64 << 10
+	// maxFailedRelays is the limit of Reader.failed_relays. A reader with more is not referred.
 	maxFailedRelays = 8
 )
 
@@ -98,7 +99,7 @@ func (s *Server) serveOrRefer(ctx context.Context, r fetch.Request, reader *prot
 
 	// The first page counts before it is fetched, because that is when the other readers arrive.
 	relay := s.refer(ctx, &r, ref, reader, r.Offset)
-	short := r.Length <= maxAdvisedBytes
+	short := r.Length <= maxShortReadBytes
 	if relay != nil && !short {
 		return sender.refer(r.Offset, relay)
 	}

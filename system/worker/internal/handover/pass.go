@@ -15,7 +15,7 @@ import (
 const (
 	// batchBlocks is the number of blocks that a pass collects before it offers them.
 	batchBlocks = 1 << 14
-	// An offer is sent once it has offerBytes, so it has less than twice as many.
+	// An offer is sent once it reaches offerBytes. Its last part can nearly double that size.
 	offerBytes   = 16 << 20
 	offerTimeout = 30 * time.Second
 
@@ -49,7 +49,7 @@ type delivery struct {
 	err    error // why the last attempt has left these blocks
 }
 
-// interrupted reports whether the pass has lost its purpose.
+// interrupted reports whether ctx has ended, or a decommissioning has begun or been canceled.
 func (p *pass) interrupted(ctx context.Context) bool {
 	return ctx.Err() != nil || p.leaving.Load() != p.draining
 }

@@ -57,7 +57,7 @@ type Config struct {
 // Counters holds a Sender's statistics.
 type Counters struct {
 	Moved     atomic.Int64 // blocks that their new roots have confirmed
-	Skipped   atomic.Int64 // blocks that they have not
+	Skipped   atomic.Int64 // blocks whose roots were full, failing or absent
 	Remaining atomic.Int64 // blocks that the running pass has yet to examine or offer
 }
 

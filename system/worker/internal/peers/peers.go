@@ -64,7 +64,7 @@ type Config struct {
 
 // Counters holds a Client's statistics.
 type Counters struct {
-	Requests      atomic.Int64 // reads and joins
+	Requests      atomic.Int64 // reads, joins, and the watchdog's samples
 	ReceivedBytes atomic.Int64
 	Failures      atomic.Int64 // requests that were given up because the peer was dead, slow or wrong
 }

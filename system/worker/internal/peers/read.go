@@ -34,7 +34,7 @@ type Transfer struct {
 	// wait for a client.
 	Deliver func(data *rpc.PageBuffer, cached bool) error
 
-	err error // what no other source would avoid
+	err error // ends the transfer, because another source would fail too
 	// silence is the time.Duration for which the current source has been silent, in all.
 	silence atomic.Int64
 }
@@ -169,7 +169,8 @@ func (c *Client) receive(ctx context.Context, stub proto.DataClient, t *Transfer
 		w.awaited.Store(nothingAwaited)
 		if errors.Is(err, io.EOF) {
 			return dfs.Errorf(dfs.Unavailable, opRead, w.address, "it ended the stream %d bytes early", t.End-t.Next)
-		} else if err != nil {
+		}
+		if err != nil {
 			return rpc.FromStatus(err)
 		}
 

@@ -191,7 +191,9 @@ class Reader:
         """Makes one call, which completes the read, ends in a referral, or raises an error."""
         ref, referred = wanted.file.ref, False
         length = wanted.end - wanted.offset
-        request = pb.ReadRequest(file=ref, offset=wanted.offset, length=length, sparse=wanted.sparse, reader=reader, relayed=relayed)
+        request = pb.ReadRequest(
+            file=ref, offset=wanted.offset, length=length, sparse=wanted.sparse, reader=reader, relayed=relayed
+        )
         try:
             async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
                 await stream.send_message(request, end=True)

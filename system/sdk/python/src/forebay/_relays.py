@@ -61,7 +61,7 @@ class Relays:
             self._referrals.popitem(last=False)
 
     def find(self, ref: Message, offset: int, sparse: bool) -> str | None:
-        """Returns the address of a relay. A relay fetches whole pages, so a sparse read gets one only for a hot page."""
+        """Returns a relay's address. Relays fetch whole pages, so a sparse read gets one only for a hot page."""
         if not self._referrals:
             return None
         page, block, file = _spans(ref, offset)

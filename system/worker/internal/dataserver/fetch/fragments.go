@@ -270,7 +270,7 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 	t := &peers.Transfer{File: r.q.File, Ref: r.ref, Next: run[0].start, End: run[len(run)-1].end}
 	t.Deliver = func(buffer *rpc.PageBuffer, _ bool) error {
 		defer buffer.Free()
-		r.landFragment(ctx, run[0], slices.Clone(buffer.Bytes()))
+		r.publishFragment(ctx, run[0], slices.Clone(buffer.Bytes()))
 		run = run[1:]
 		return nil
 	}
@@ -306,12 +306,12 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 			return
 		}
 		f.Counters.BytesFetched.Add(int64(len(data)))
-		r.landFragment(ctx, g, data)
+		r.publishFragment(ctx, g, data)
 	}
 }
 
-// landFragment passes a fragment to its waiters, and caches its page if that is now complete.
-func (r *reader) landFragment(ctx context.Context, g *fragment, data []byte) {
+// publishFragment passes a fragment to its waiters, and caches its page if that is now complete.
+func (r *reader) publishFragment(ctx context.Context, g *fragment, data []byte) {
 	sum := crc32.Checksum(data, castagnoli)
 
 	r.f.mu.Lock()

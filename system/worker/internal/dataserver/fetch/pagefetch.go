@@ -136,8 +136,8 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 	}
 }
 
-// land passes a page to its waiters and then caches it, so that they do not wait for the disk.
-func (f *Fetcher) land(ctx context.Context, ref *blockstore.Ref, pf *pageFetch, buffer *rpc.PageBuffer) {
+// publish passes a page to its waiters and then caches it, so they do not wait for the disk.
+func (f *Fetcher) publish(ctx context.Context, ref *blockstore.Ref, pf *pageFetch, buffer *rpc.PageBuffer) {
 	f.complete(pf, buffer, nil)
 	f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes())
 	f.unregister(ref, pf)
@@ -169,10 +169,9 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	}
 }
 
-// start fetches a run of contiguous pages in a new goroutine. The goroutine
-// uses the trace span of request but ignores its cancellation, so canceling one reader does not
-// affect others that wait for the same pages. Every fetch of the run is completed, with a page or
-// an error.
+// start fetches a run of contiguous pages in a new goroutine. The goroutine uses the trace span of
+// request but ignores its cancellation, so canceling one reader does not affect others that wait
+// for the same pages. Every fetch of the run is completed, with a page or an error.
 func (f *Fetcher) start(
 	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin,
 ) {

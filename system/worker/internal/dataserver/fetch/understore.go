@@ -38,7 +38,7 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 			return
 		}
 		f.Counters.BytesFetched.Add(pf.end - pf.key.start)
-		f.land(ctx, ref, pf, buffer)
+		f.publish(ctx, ref, pf, buffer)
 	}
 }
 
