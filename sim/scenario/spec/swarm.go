@@ -93,7 +93,8 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	s.swarmData(rng)
 
 	for _, name := range SwarmOperations() {
-		// Two operations add stores and one is slow to simulate, so only their own profiles have them.
+		// Two operations add stores and one is slow to simulate, so only their own profiles have
+		// them.
 		ownProfile := name == "tenants" || name == "snapshot" || name == "broadcast"
 		if !ownProfile && !slices.Contains(LongOperations, name) && rng.IntN(3) > 0 {
 			s.Mix[name] = 1 + rng.IntN(20)
