@@ -151,9 +151,8 @@ func (m *spaceManager) compact(seg *segment) bool {
 	t, set := m.tiers[seg.tier], &ix.packed.tiers[seg.tier]
 	probeCompacted.Reached(m.h)
 
+	// The unlock is not deferred, because a panic or a simulated crash may unwind the I/O below.
 	ix.mu.Lock()
-	defer ix.mu.Unlock()
-
 	reserve := t.ReserveSpare
 	if m.mayExceedCapacity(seg) {
 		reserve = func(bytes int64) bool { t.ForceReserve(bytes); return true }
@@ -181,5 +180,7 @@ func (m *spaceManager) compact(seg *segment) bool {
 	}
 
 	seg.awaitsWrites = seg.live > 0 && !ix.hasMembers(seg)
-	return seg.live == 0
+	empty := seg.live == 0
+	ix.mu.Unlock()
+	return empty
 }

@@ -249,9 +249,9 @@ func (ix *memIndex) markRecordsStale(f *file, b *block) {
 // rewriteStaleRecords saves which blocks of f are extra copies.
 func (m *spaceManager) rewriteStaleRecords(f *file) {
 	ix := m.index
-	ix.mu.Lock()
-	defer ix.mu.Unlock()
 
+	// The unlock is not deferred, because a panic or a simulated crash may unwind the I/O below.
+	ix.mu.Lock()
 	for _, index := range f.indexes() {
 		b := f.blocks.get(index)
 		if b == nil || !b.staleRecords || !f.persisted || m.tiers[b.tier].Accepting() != nil {
@@ -273,6 +273,7 @@ func (m *spaceManager) rewriteStaleRecords(f *file) {
 		m.disk.releaseBlock(f, b)
 		ix.mu.Lock()
 	}
+	ix.mu.Unlock()
 }
 
 // writeRecordFlags updates the records of some pages. After a failure, a restart may undo the
