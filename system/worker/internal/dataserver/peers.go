@@ -34,11 +34,14 @@ func (s *Server) readForPeer(q *proto.ReadForPeerRequest, stream grpc.ServerStre
 			len(q.Ancestors), peers.MaxAncestors)
 	}
 
-	turn, err := s.admit(ctx, s.reads, q.File.MountId, 1)
-	if err != nil {
-		return dfs.Wrap(err, op, ref.Name)
+	// A ping must not wait behind other reads, or a busy worker would seem dead.
+	if isPing := q.CachedOnly && q.Length <= 1; !isPing {
+		turn, err := s.admit(ctx, s.reads, q.File.MountId, 1)
+		if err != nil {
+			return dfs.Wrap(err, op, ref.Name)
+		}
+		defer turn.release()
 	}
-	defer turn.release()
 
 	r := fetch.Request{
 		File: q.File, Offset: q.Offset, Length: q.Length, CachedOnly: q.CachedOnly, Role: fetch.ForPeer,

@@ -180,7 +180,9 @@ func (r *Receiver) take(ctx context.Context, from string, b *proto.OfferedBlock)
 
 	r.c.Store.SetExtra(id, false)
 	missing := r.missingBytes(ref, b.Ranges)
-	if missing == 0 {
+	if missing == 0 && ref.Pinned { // The sender gives up its pin, and this copy may have none.
+		return 0, r.c.Store.SetPinned(ctx, id.File.Inode, id.File.Version, true)
+	} else if missing == 0 {
 		return 0, nil
 	}
 
