@@ -1068,9 +1068,9 @@ type ReadResponse struct {
 	Cached bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // the chunk came from the cache, not from the under store
 	Crc32C uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
 	// The block at offset is in demand, and the client should read it from this relay during the next
-	// 30 s. If data is empty, the stream ends here, and the client asks the relay for the rest. If the
-	// relay fails in any way, the client returns and lists it in Reader.failed_relays. After three
-	// failures in one read, it omits ReadRequest.reader.
+	// 30 s. If data is empty, the stream ends here, and the client asks the relay for the rest. If
+	// the relay fails in any way, the client returns and lists it in Reader.failed_relays. After
+	// three failures in one read, it omits ReadRequest.reader.
 	Relay         *Relay `protobuf:"bytes,4,opt,name=relay,proto3" json:"relay,omitempty"`
 	Data          []byte `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
