@@ -20,7 +20,7 @@ import (
 
 const (
 	modelContent content.ID = 7
-	linkBytes               = 125e6 // per second
+	linkBytes    float64    = 125e6 // per second
 )
 
 // audience is a cluster in which many clients read one file.
