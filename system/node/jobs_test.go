@@ -73,7 +73,7 @@ func TestLoadJob(t *testing.T) {
 
 	var held int64
 	for _, w := range c.workers {
-		held += w.worker.Fetcher().Counters.BytesFetched.Load()
+		held += w.worker.Fetcher().Counters.BytesFetched.Load() + w.worker.Peers().ReceivedBytes.Load()
 	}
 
 	if held != 2*200*3000 {
