@@ -25,6 +25,10 @@ func TestJobsSurvive(t *testing.T) {
 			latency := store.Latencies{
 				store.Open: {Median: 20 * time.Millisecond, P99: 50 * time.Millisecond},
 			}
+			if test.spec.Kind == job.Load && test.spec.Replicas > 1 { // It would end before the crash.
+				latency[store.Open] = store.Latency{Median: 100 * time.Millisecond, P99: 250 * time.Millisecond}
+			}
+
 			dying := []int{1}
 			if test.brief {
 				latency[store.List] = store.Latency{

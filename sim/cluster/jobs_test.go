@@ -137,9 +137,10 @@ func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
 		return err
 	}
 
-	died := b.c.Worker(1).Store()
-	had := died.NumBlocks()
-	if _, err = b.client.Cache(ctx, s, 2); err == nil && len(blocks[0].Workers)+died.NumBlocks()-had != 2 {
+	died := b.c.Worker(1)
+	oneOther := len(blocks[0].Workers) == 1 && blocks[0].Workers[0] != died.ID()
+	_, err = b.client.Cache(ctx, s, 2)
+	if err == nil && (!oneOther || len(died.Store().CachedBlocks(s.File()).Blocks) == 0) {
 		return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
 	}
 	return err

@@ -325,7 +325,7 @@ func (p *pass) conclude(ctx context.Context, d *delivery, b *offeredBlock) {
 // replica, unless that is pinned and would hold its space for ever. A repair reverses the change.
 func (p *pass) release(ctx context.Context, b *offeredBlock) {
 	one, isStray := p.offeredStrays[b.id]
-	mayBeWanted := isStray || p.c.Replicated(b.id.File.Inode)
+	mayBeWanted := isStray || p.hasReplicas.Load() || p.c.Replicated(b.id.File.Inode)
 	if p.draining || one.replica || (mayBeWanted && !b.ref.Pinned) {
 		return
 	}

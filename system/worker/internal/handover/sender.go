@@ -67,6 +67,9 @@ type Sender struct {
 	c       Config
 	wake    *host.Queue[struct{}]
 	leaving atomic.Bool // the worker is being decommissioned
+	// hasReplicas is set once a load or a repair has placed a block of another root here. A load
+	// leaves no record of how many replicas it wanted, so any block may then be one.
+	hasReplicas atomic.Bool
 
 	// Counters may be read at any time.
 	Counters Counters
@@ -225,6 +228,7 @@ func (s *Sender) KeepReplica(id dfs.BlockID) {
 	defer s.mu.Unlock()
 
 	if one, ok := s.strays[id]; ok {
+		s.hasReplicas.Store(true)
 		one.replica = true
 		s.strays[id] = one
 	}
