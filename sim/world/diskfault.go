@@ -26,6 +26,9 @@ type DiskFaults struct {
 	// RotReads is the number of bits flipped per MiB read. It does not change the stored data.
 	RotReads  float64
 	RotWrites float64 // bits flipped per MiB written
+	// RotMinBytes is the least size that a read or write counts as for those two rates. Without it, a
+	// rate that leaves some large pages intact almost never hits a small file.
+	RotMinBytes int
 }
 
 // Check validates the faults and reports all errors at once.
@@ -153,6 +156,10 @@ func (x *diskFaults) flipBits(p []byte, path string, offset int64, perMiB float6
 	}
 
 	gap := float64(8<<20) / perMiB
+	if len(p) < x.RotMinBytes {
+		gap *= float64(len(p)) / float64(x.RotMinBytes)
+	}
+
 	for bit := x.rng.ExpFloat64() * gap; bit < float64(len(p)*8); bit += 1 + x.rng.ExpFloat64()*gap {
 		p[int(bit)/8] ^= 1 << (int(bit) % 8)
 		x.flippedBits++

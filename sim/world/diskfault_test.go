@@ -430,6 +430,18 @@ func TestBitRot(t *testing.T) {
 	})
 }
 
+func TestBitRotHitsSmallBuffers(t *testing.T) {
+	x := diskFaults{DiskFaults: DiskFaults{RotMinBytes: 256 << 10}, rng: rand.New(rand.NewPCG(1, 1))}
+	for range 4000 {
+		x.flipBits(nil, "", 0, 1)
+		x.flipBits(make([]byte, 100), "", 0, 1)
+	}
+
+	if x.flippedBits < 900 || x.flippedBits > 1100 {
+		t.Errorf("%d bits were flipped, want about 1,000", x.flippedBits)
+	}
+}
+
 // TestBitRotCoversAllBits checks that every bit of a buffer can be flipped.
 func TestBitRotCoversAllBits(t *testing.T) {
 	x := diskFaults{rng: rand.New(rand.NewPCG(1, 1))}

@@ -60,7 +60,7 @@ var ByKind = map[string]func(in *Injector, f spec.Fault, n int) (end func()){
 	"clone-worker":        operatorError(cloneWorker),
 	"lossy-fsync":         diskFault(world.DiskFaults{SyncErrors: 0.1, SyncDrops: true}),
 	spec.KindRetireWorker: retireWorker,
-	"silent-corruption":   diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3}),
+	"silent-corruption":   diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3, RotMinBytes: 256 << 10}),
 }
 
 // Injector injects and ends the faults of one run.
