@@ -230,8 +230,7 @@ func (e *event) Wait(ctx context.Context) error {
 
 	baton := make(chan struct{})
 	e.waiting = append(e.waiting, baton)
-	c, _ := ctx.Value(canceledKey{}).(*cancellation)
-	if c != nil {
+	if c := cancellationOf(ctx); c != nil {
 		c.waiting = append(c.waiting, waiter{e, baton})
 	}
 	e.v.mu.Unlock()
@@ -306,12 +305,22 @@ func (c *cancellation) endLocked(cause error) {
 	}
 }
 
+// cancellationOf returns the state that ends ctx, or nil if there is none.
+func cancellationOf(ctx context.Context) *cancellation {
+	if ctx.Done() == nil { // context.WithoutCancel keeps the values of its parent.
+		return nil
+	}
+
+	c, _ := ctx.Value(canceledKey{}).(*cancellation)
+	return c
+}
+
 // withLocked returns a child of ctx that the scheduler can end. The cancellation state is stored as
 // a context value, so it is also found through ordinary contexts derived from the result.
 func (v *Virtual) withLocked(ctx context.Context) (virtualContext, *cancellation) {
 	inner, cancel := context.WithCancelCause(ctx)
 	c := &cancellation{v: v, cancel: cancel}
-	if up, _ := ctx.Value(canceledKey{}).(*cancellation); up != nil {
+	if up := cancellationOf(ctx); up != nil {
 		up.children = append(up.children, c)
 		if up.done {
 			c.endLocked(ctx.Err())
