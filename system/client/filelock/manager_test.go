@@ -473,20 +473,23 @@ func TestLossIsNoticed(t *testing.T) {
 		return nil, dfs.Errorf(dfs.Unavailable, "execute", "", "scripted")
 	}
 
-	inVirtualTime(t, client.Config{}, clienttest.Scripts{silent}, func(
-		h host.Host, c *Client, m []*clienttest.FakeMaster,
-	) {
-		began := h.Now()
-		lost := time.Duration(0)
-		r := exclusive(1, false)
-		r.Lost = func() { lost = h.Now().Sub(began) }
-		if _, err := c.Lock(context.Background(), r); err != nil {
-			t.Error(err)
-		}
-		if _ = h.Sleep(context.Background(), time.Minute); lost < 20*time.Second || lost >= 30*time.Second {
-			t.Errorf("lock loss was detected after %v, want 20s to 30s", lost)
-		}
-	})
+	// A renewal is retried for keepAlive, so it fails either before or after the lease ends.
+	for _, keepAlive := range []time.Duration{time.Second, client.DefaultKeepAlive} {
+		inVirtualTime(t, client.Config{KeepAlive: keepAlive}, clienttest.Scripts{silent}, func(
+			h host.Host, c *Client, m []*clienttest.FakeMaster,
+		) {
+			began := h.Now()
+			lost := time.Duration(0)
+			r := exclusive(1, false)
+			r.Lost = func() { lost = h.Now().Sub(began) }
+			if _, err := c.Lock(context.Background(), r); err != nil {
+				t.Error(err)
+			}
+			if _ = h.Sleep(context.Background(), time.Minute); lost < 20*time.Second || lost >= 30*time.Second {
+				t.Errorf("keep-alive %v: lock loss was detected after %v, want 20s to 30s", keepAlive, lost)
+			}
+		})
+	}
 }
 
 // TestLostLocksOutlastWrites checks that the master keeps a lost lock or delegation until the
