@@ -4,16 +4,51 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
+
+// TestBlockIsNotEvictedDuringRead fills the cache several times over while a read waits for the
+// disk.
+func TestBlockIsNotEvictedDuringRead(t *testing.T) {
+	var duringNextRead atomic.Pointer[func()]
+	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind != errorfs.OpFileReadAt {
+			return nil
+		}
+		if f := duringNextRead.Swap(nil); f != nil {
+			(*f)()
+		}
+		return nil
+	}))
+
+	s := open(t, newNode(fs), tiers(8))
+	first := ref(1, mib, mib)
+	fill(t, s, first, 0, mib)
+
+	duringNextRead.Store(new(func() {
+		for i := range 50 {
+			other := ref(dfs.InodeID(100+i), mib, mib)
+			fill(t, s, other, 0, mib)
+		}
+		if s.Counters.EvictedBlocks.Load() == 0 || !s.Has(first, 0) {
+			t.Error("the block that is being read was evicted, or no other block was")
+		}
+	}))
+
+	if readable(t, s, first) != 1 || duringNextRead.Load() != nil {
+		t.Error("the read missed, or did not reach the disk")
+	}
+}
 
 // TestEviction checks that a store under pressure stays within its capacity and never evicts pinned
 // or unpersisted data.
