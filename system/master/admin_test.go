@@ -387,7 +387,7 @@ func TestLeadsOnceTheBarrierPasses(t *testing.T) {
 		_, _ = r.do(opMkdir("/refused"))
 		r.sleep(5 * time.Second)
 		if r.m.Serving() {
-			t.Fatal("the master serves although its barrier failed")
+			r.t.Fatal("the master serves although its barrier failed")
 		}
 		if err := r.m.notLeader("ask"); !strings.Contains(err.Detail, "no space left") {
 			t.Errorf("NotLeader lacks the cause: %v", err)
