@@ -326,7 +326,7 @@ LOOPBACK_ONLY = isolated() { \
 results: build ## Remake the main suite in results/, or ONLY=NAME. Takes over an hour, and needs root; see QUICK=1 and TRACES=DIR.
 	$(call for,main long alluxio mounts namespace broadcast,$(MAKE) peers)
 	-$(call for,long applications,$(INSTALL)/sdk $(BIN)/sdk spark)
-	-$(call for,long mutants,rm -f $(BIN)/mutants.json && $(MAKE) mutants MUTANTS='$(or $(MUTANTS),-sweep-all 20)')
+	-$(call for,long mutants,rm -f $(BIN)/mutants.json && $(MAKE) mutants)
 	$(LOOPBACK_ONLY) env FOREBAY_ALLUXIO=$(BIN)/alluxio FOREBAY_SDKS=$(BIN)/sdk \
 	  FOREBAY_TRACES="$(TRACES)" $(call for,long applications,$$($(INSTALL)/ml $(BIN)/ml)) \
 	  $(LAB) bench run --out $(RESULTS) $(if $(QUICK),--quick) $(SELECTED)
