@@ -26,8 +26,8 @@ type DiskFaults struct {
 	// RotReads is the number of bits flipped per MiB read. It does not change the stored data.
 	RotReads  float64
 	RotWrites float64 // bits flipped per MiB written
-	// RotMinBytes is the least size that a read or write counts as for those two rates. Without it, a
-	// rate that leaves some large pages intact almost never hits a small file.
+	// A read or write shorter than RotMinBytes gets as many flips, on average, as one of that size.
+	// Otherwise a rate that leaves some large pages intact would almost never hit a small file.
 	RotMinBytes int
 }
 

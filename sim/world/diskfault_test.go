@@ -430,6 +430,8 @@ func TestBitRot(t *testing.T) {
 	})
 }
 
+// TestBitRotHitsSmallBuffers checks that 4,000 small buffers count as 1,000 MiB, and empty ones as
+// nothing.
 func TestBitRotHitsSmallBuffers(t *testing.T) {
 	x := diskFaults{DiskFaults: DiskFaults{RotMinBytes: 256 << 10}, rng: rand.New(rand.NewPCG(1, 1))}
 	for range 4000 {

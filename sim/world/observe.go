@@ -129,5 +129,6 @@ func (f DiskFaults) text() string {
 	say(f.Slow > 1, "is slow by %v", f.Slow)
 	say(f.RotReads > 0, "flips %v bits per MiB read", f.RotReads)
 	say(f.RotWrites > 0, "flips %v bits per MiB written", f.RotWrites)
+	say(f.RotMinBytes > 0, "counts smaller reads and writes as %v bytes", f.RotMinBytes)
 	return strings.Join(words, ", ")
 }

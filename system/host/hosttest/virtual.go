@@ -305,7 +305,8 @@ func (c *cancellation) endLocked(cause error) {
 	}
 }
 
-// cancellationOf returns the state that ends ctx, or nil if there is none.
+// cancellationOf returns the state that ends ctx, or nil if there is none. Derive from a detached
+// context only with the host's methods: context.WithCancel would expose the old parent again.
 func cancellationOf(ctx context.Context) *cancellation {
 	if ctx.Done() == nil { // context.WithoutCancel keeps the values of its parent.
 		return nil

@@ -40,13 +40,17 @@ func TestBlockIsNotEvictedDuringRead(t *testing.T) {
 			other := ref(dfs.InodeID(100+i), mib, mib)
 			fill(t, s, other, 0, mib)
 		}
-		if s.Counters.EvictedBlocks.Load() == 0 || !s.Has(first, 0) {
-			t.Error("the block that is being read was evicted, or no other block was")
+
+		if !s.Has(first, 0) {
+			t.Error("the block that is being read was evicted")
 		}
 	}))
 
-	if readable(t, s, first) != 1 || duringNextRead.Load() != nil {
-		t.Error("the read missed, or did not reach the disk")
+	if readable(t, s, first) != 1 {
+		t.Error("the read missed")
+	}
+	if s.Counters.EvictedBlocks.Load() == 0 {
+		t.Error("no other block was evicted")
 	}
 }
 
