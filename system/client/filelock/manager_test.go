@@ -473,7 +473,7 @@ func TestLossIsNoticed(t *testing.T) {
 		return nil, dfs.Errorf(dfs.Unavailable, "execute", "", "scripted")
 	}
 
-	// A renewal is retried for keepAlive. Only with the short one does it fail before the lease ends.
+	// A renewal is retried for keepAlive. With the short one, it fails before the lease ends.
 	for _, keepAlive := range []time.Duration{time.Second, client.DefaultKeepAlive} {
 		inVirtualTime(t, client.Config{KeepAlive: keepAlive}, clienttest.Scripts{silent}, func(
 			h host.Host, c *Client, m []*clienttest.FakeMaster,
