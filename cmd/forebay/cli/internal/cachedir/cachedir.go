@@ -2,10 +2,10 @@
 // chooses a directory for each FUSE mount, locks it, sizes it, and removes those that are no longer
 // used. It never looks into a cache or contacts a server.
 //
-// A store's location determines the names of its directories: ROOT/NAME-HASH-1, and one with the
-// next number for each further FUSE mount of that store at the same time. A directory belongs to
-// the process that holds the flock on its lock file. ROOT has a lock file too, which is held
-// briefly to choose or remove a directory.
+// A store's directories are named ROOT/NAME-HASH-NUMBER, one for each simultaneous FUSE mount. The
+// store's location determines HASH. NUMBER is random, because a process whose directory was deleted
+// still writes to its path. A directory belongs to the process that holds the flock on its lock
+// file. ROOT has a lock file too, which is held briefly to choose or remove a directory.
 package cachedir
 
 import (
@@ -197,7 +197,11 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	}
 
 	if d == nil {
-		d = &Dir{Path: unusedPath(prefix, candidates)}
+		path, err := os.MkdirTemp(r.Root, namePrefix(r))
+		if err != nil {
+			return nil, err
+		}
+		d = &Dir{Path: path}
 	}
 
 	if err := disk.MakePrivateDir(disk.Real, d.Path); err != nil {
@@ -216,16 +220,6 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		return nil, err
 	}
 	return d, nil
-}
-
-// unusedPath returns prefix with the lowest number that none of dirs has.
-func unusedPath(prefix string, dirs []*Dir) string {
-	for n := 1; ; n++ {
-		path := fmt.Sprint(prefix, n)
-		if !slices.ContainsFunc(dirs, func(d *Dir) bool { return d.Path == path }) {
-			return path
-		}
-	}
 }
 
 // isUnfinishedAt reports whether d's last FUSE mount is at point, and has not ended cleanly.
@@ -309,6 +303,10 @@ func list(root string) (dirs []*Dir) {
 		}
 
 		d := &Dir{Path: filepath.Join(root, entry.Name())}
+		if !d.isCache() {
+			continue
+		}
+
 		path := filepath.Join(d.Path, recordFile)
 		text, _ := os.ReadFile(path)
 		if json.Unmarshal(text, &d.Record) != nil {
@@ -326,6 +324,15 @@ func list(root string) (dirs []*Dir) {
 	return dirs
 }
 
+// isCache reports whether d has one of the files that Claim creates. Otherwise it is another
+// program's, or it was deleted and a running worker has recreated a part of it.
+func (d *Dir) isCache() bool { return d.mayHave(lockFile) || d.mayHave(recordFile) }
+
+func (d *Dir) mayHave(name string) bool {
+	_, err := os.Stat(filepath.Join(d.Path, name))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
 // Find returns the directory in root that a process is using for the mount point, or nil.
 func Find(root, point string) *Dir {
 	for _, d := range list(root) {
@@ -338,6 +345,10 @@ func Find(root, point string) *Dir {
 
 // isObsolete reports whether d has been idle for maxIdle, and holds the only copy of no file.
 func (d *Dir) isObsolete(now time.Time) bool {
+	if d.Record.Store == "" || d.Record.MountPoint == "" { // Only a record proves that d is Forebay's.
+		return false
+	}
+
 	nonePending := d.Record.Persisted || !d.HasState()
 	return !d.inUse && nonePending && now.Sub(d.lastUsed) > maxIdle && d.UnsentFiles() == 0
 }
@@ -361,10 +372,7 @@ func (d *Dir) remove() {
 func (d *Dir) StateDir() string { return filepath.Join(d.Path, stateDir) }
 
 // HasState reports whether StateDir may exist.
-func (d *Dir) HasState() bool {
-	_, err := os.Stat(d.StateDir())
-	return !errors.Is(err, os.ErrNotExist)
-}
+func (d *Dir) HasState() bool { return d.mayHave(stateDir) }
 
 // MarkMixed durably records that StateDir has files that were read with other credentials than
 // Record.AccessID says. It may be called concurrently.
@@ -377,10 +385,7 @@ func (d *Dir) MarkMixed() error {
 }
 
 // IsMixed reports whether MarkMixed may have been called since RemoveState.
-func (d *Dir) IsMixed() bool {
-	_, err := os.Stat(filepath.Join(d.StateDir(), mixedFile))
-	return !errors.Is(err, os.ErrNotExist)
-}
+func (d *Dir) IsMixed() bool { return d.mayHave(filepath.Join(stateDir, mixedFile)) }
 
 // RemoveState removes StateDir. If it is interrupted, StateDir is either whole or gone.
 func (d *Dir) RemoveState() error {
@@ -424,6 +429,10 @@ func (d *Dir) Save() error {
 }
 
 func (d *Dir) save() error {
+	if !d.isCache() {
+		return errors.New("it was deleted while in use")
+	}
+
 	text, err := json.MarshalIndent(d.Record, "", "  ")
 	if err != nil {
 		return err
@@ -450,5 +459,11 @@ func (d *Dir) save() error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Release unlocks a directory that Claim returned.
-func (d *Dir) Release() { _ = d.lock.Close() }
+// Release unlocks a directory that Claim returned. If the directory was deleted meanwhile, Release
+// removes what was cached there since.
+func (d *Dir) Release() {
+	if !d.isCache() && d.Record.Persisted && d.UnsentFiles() == 0 {
+		d.remove()
+	}
+	_ = d.lock.Close()
+}

@@ -55,6 +55,54 @@ func TestClaimFindsPendingFiles(t *testing.T) {
 	}
 }
 
+// TestDeletedCacheIsNotShared deletes the cache of a running FUSE mount. No other may get its path,
+// whether or not the worker has written there since.
+func TestDeletedCacheIsNotShared(t *testing.T) {
+	root := t.TempDir()
+	running := claim(t, root, "s3://b", "/a", time.Now())
+	if err := os.RemoveAll(running.Path); err != nil {
+		t.Fatal(err)
+	}
+
+	for _, point := range []string{"/b", "/c"} {
+		if d := claim(t, root, "s3://b", point, time.Now()); d.Path == running.Path {
+			t.Fatalf("%s shares the directory of a running FUSE mount", point)
+		}
+		if err := os.MkdirAll(running.StateDir(), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	running.Record.Persisted = true
+	if running.Save() == nil {
+		t.Error("the remains were recorded as a cache")
+	}
+
+	running.Release()
+	if running.HasState() {
+		t.Error("the remains were not removed")
+	}
+}
+
+// TestOtherDirectoriesAreKept checks directories that only look like caches.
+func TestOtherDirectoriesAreKept(t *testing.T) {
+	for _, name := range []string{"checkpoint", lockFile, recordFile} {
+		root := t.TempDir()
+		file := filepath.Join(root, "run-0123456789abcdef-1", name)
+		if err := os.Mkdir(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte("{}"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+
+		claim(t, root, "s3://b", "/a", time.Now().Add(2*maxIdle))
+		if _, err := os.Stat(file); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 // TestIdleCachesAreRemoved checks that an idle cache is removed only if no data is lost with it.
 func TestIdleCachesAreRemoved(t *testing.T) {
 	root := t.TempDir()
