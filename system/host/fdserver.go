@@ -61,6 +61,7 @@ type fdServer struct {
 	name     [tokenPart]byte
 	key      [sha256.Size]byte
 	started  time.Time
+	check    func(path string) error
 	listener *net.UnixListener
 	handlers sync.WaitGroup
 }
@@ -70,12 +71,12 @@ func socketOf(token []byte) *net.UnixAddr {
 }
 
 // NewFDServer implements SharedDisk.
-func (*Real) NewFDServer() (_ FDServer, err error) {
+func (*Real) NewFDServer(check func(path string) error) (_ FDServer, err error) {
 	if runtime.GOOS != "linux" {
 		return nil, errors.New("pass descriptors: only supported on Linux")
 	}
 
-	s := &fdServer{started: time.Now()}
+	s := &fdServer{started: time.Now(), check: check}
 	rand.Read(s.name[:])
 	rand.Read(s.key[:])
 	s.listener, err = net.ListenUnix("unix", socketOf(s.name[:]))
@@ -147,6 +148,10 @@ func (s *fdServer) handle(conn *net.UnixConn) {
 		return
 	}
 	defer file.Close()
+
+	if s.check(string(path)) != nil {
+		return
+	}
 	_, _, _ = conn.WriteMsgUnix(mac[tokenPart:], syscall.UnixRights(int(file.Fd())), nil)
 }
 

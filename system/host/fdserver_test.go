@@ -18,7 +18,7 @@ import (
 func startFDServer(t testing.TB) (FDServer, string) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "f")
-	server, err := NewReal().NewFDServer()
+	server, err := NewReal().NewFDServer(func(string) error { return nil })
 	if err := errors.Join(err, os.WriteFile(path, []byte("content"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -203,4 +203,18 @@ func FuzzFDServer(f *testing.F) {
 			t.Errorf("%d bytes and %d of descriptors", n, control)
 		}
 	})
+}
+
+// TestFDServerCheck checks that a valid token is refused if the server's check fails.
+func TestFDServerCheck(t *testing.T) {
+	_, path := startFDServer(t)
+	server, err := NewReal().NewFDServer(func(string) error { return os.ErrPermission })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+
+	if _, err := NewReal().OpenWithToken(path, server.Token(path)); !errors.Is(err, errTokenRejected) {
+		t.Errorf("got %v, want a rejection", err)
+	}
 }

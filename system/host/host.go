@@ -104,7 +104,8 @@ type SharedDisk interface {
 	ReadFileAt(path string, p []byte, offset int64) (int, error)
 	// NewFDServer starts a server that passes file descriptors to processes that cannot open the
 	// files by path.
-	NewFDServer() (FDServer, error)
+	// It calls check after it has opened a file, and rejects the request if that fails.
+	NewFDServer(check func(path string) error) (FDServer, error)
 	// OpenWithToken obtains a descriptor for path from the FDServer that issued token. It fails
 	// immediately if that server is on another machine or in another network namespace, and within
 	// a second if it does not respond.

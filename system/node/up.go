@@ -48,6 +48,7 @@ const (
 	maxUpWorkers    = 20
 	upReadyTimeout  = 60 * time.Second
 	upReadyInterval = 20 * time.Millisecond
+	failureInterval = 500 * time.Millisecond
 )
 
 // layout is the shape of an embedded cluster. It is saved as cluster.json for the next start.
@@ -73,7 +74,7 @@ type Cluster struct {
 
 // Up runs an embedded cluster until ctx is canceled, and prints usage hints to cfg.Out, which must
 // not be nil. Cancellation is not an error, even before the cluster is ready. Shutdown takes at
-// most stopTimeout.
+// most stopTimeout. Up returns early if Cluster.Wait does.
 func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 	c, err := StartCluster(h, cfg)
 	if err != nil {
@@ -88,7 +89,10 @@ func Up(ctx context.Context, h host.Host, cfg UpConfig) error {
 
 	if err == nil {
 		c.printUsage(cfg.Out, gateway)
-		<-ctx.Done()
+		if failure := c.Wait(ctx); failure != nil {
+			_ = c.Close() // Its errors have the same cause.
+			return failure
+		}
 		fmt.Fprintln(cfg.Out, "stopping; run the same command to keep using the data")
 	}
 
@@ -361,13 +365,37 @@ func (c *Cluster) Monitors() (master, worker *Monitor) {
 }
 
 // Ready waits up to upReadyTimeout until there is a leader with which every worker has registered.
-// It may be called again after a timeout.
+// It may be called again after a timeout. It returns Conflict if the leader rejects a worker.
 func (c *Cluster) Ready(ctx context.Context) error {
 	ctx, cancel := c.h.WithTimeout(ctx, upReadyTimeout)
 	defer cancel()
+
 	for !c.isReady() {
+		for _, w := range c.workers {
+			if err := w.worker.Rejection(); err != nil {
+				return dfs.Errorf(dfs.Conflict, "start cluster", c.Dir, "%s", dfs.DetailOf(err))
+			}
+		}
 		if err := c.h.Sleep(ctx, upReadyInterval); err != nil {
 			return fmt.Errorf("the cluster did not become ready: %w; see the log above", err)
+		}
+	}
+	return nil
+}
+
+// Wait returns nil when ctx ends. If a majority of the masters stops for good before that, as when
+// their directories are deleted, it returns the error of one of them.
+func (c *Cluster) Wait(ctx context.Context) error {
+	for c.h.Sleep(ctx, failureInterval) == nil {
+		var failures []error
+		for _, m := range c.masters {
+			if err := m.master.Healthy(); err != nil {
+				failures = append(failures, err)
+			}
+		}
+
+		if len(failures) > len(c.masters)/2 {
+			return failures[0]
 		}
 	}
 	return nil

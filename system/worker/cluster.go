@@ -6,7 +6,6 @@ import (
 	"os"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -58,7 +57,7 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 
 	err = w.c.Pin.Observe(w.Cluster())
 	if err == nil && w.Cluster() != recorded { // A tier recorded a newer generation.
-		err = tier.Convert(writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, w.Cluster()),
+		err = tier.Convert(writeRecord(w.lock.FS(), w.c.Dir, clusterFile, w.Cluster()),
 			"record the cluster ID", w.c.Dir)
 	}
 	if err != nil {
@@ -74,13 +73,13 @@ func (w *Worker) openStore(ctx context.Context, config blockstore.Config) (err e
 // directory.
 func (w *Worker) loadCluster() error {
 	var cluster dfs.Cluster
-	err := readRecord(disk.Of(w.h), w.c.Dir, clusterFile, &cluster)
+	err := readRecord(w.lock.FS(), w.c.Dir, clusterFile, &cluster)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return tier.Convert(err, "start worker", w.c.Dir)
 	}
 
 	w.cluster.Store(&cluster)
-	if readRecord(disk.Of(w.h), w.c.Dir, positionFile, &w.lastPosition) != nil {
+	if readRecord(w.lock.FS(), w.c.Dir, positionFile, &w.lastPosition) != nil {
 		// The position only helps the leader detect a diverged journal, so the worker can start
 		// without it.
 		w.lastPosition = historyPosition{}
@@ -168,7 +167,7 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 		}
 	}
 
-	if err := writeRecord(disk.Of(w.h), w.c.Dir, clusterFile, cluster); err != nil {
+	if err := writeRecord(w.lock.FS(), w.c.Dir, clusterFile, cluster); err != nil {
 		return tier.Convert(err, "record the cluster ID", w.c.Dir)
 	}
 
@@ -192,7 +191,7 @@ func (w *Worker) recordPosition(p *proto.HistoryPosition) {
 }
 
 func (w *Worker) savePosition() {
-	if err := writeRecord(disk.Of(w.h), w.c.Dir, positionFile, w.lastPosition); err != nil {
+	if err := writeRecord(w.lock.FS(), w.c.Dir, positionFile, w.lastPosition); err != nil {
 		w.log.Warn("cannot record the masters' position", "directory", w.c.Dir, "error", err)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -16,14 +15,14 @@ const standingFile = "standing"
 
 // loadStanding returns the saved standing. Without one, the leader treats the worker as new.
 func (w *Worker) loadStanding() (s placement.Standing) {
-	if readRecord(disk.Of(w.h), w.c.Dir, standingFile, &s) != nil {
+	if readRecord(w.lock.FS(), w.c.Dir, standingFile, &s) != nil {
 		return placement.Standing{}
 	}
 	return s
 }
 
 func (w *Worker) saveStanding(s placement.Standing) {
-	if err := writeRecord(disk.Of(w.h), w.c.Dir, standingFile, s); err != nil {
+	if err := writeRecord(w.lock.FS(), w.c.Dir, standingFile, s); err != nil {
 		w.log.Warn("cannot record the progress of the handover", "directory", w.c.Dir, "error", err)
 	}
 }

@@ -3,11 +3,14 @@ package worker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/worker/tier"
 )
 
 // tierProbeInterval is how often a worker writes to its tiers, so that it notices a disk that fails
@@ -40,9 +43,17 @@ func (w *Worker) probeHealth(ctx context.Context) error {
 		op := t.Watchdog().Begin()
 		err := t.probe()
 		t.Watchdog().End(op)
+
+		if errors.Is(err, disk.ErrLockLost) {
+			w.store.FailTier(t.Tier, err)
+		}
 		if err != nil && t.Writable() == nil { // Problems reports a failed tier by itself.
 			found = append(found, t.describe(err))
 		}
+	}
+
+	if err := w.lock.Check(); err != nil {
+		found = append(found, "its worker.dir: "+dfs.DetailOf(tier.Convert(err, "probe", w.c.Dir)))
 	}
 
 	w.probed.Store(&found)

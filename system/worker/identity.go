@@ -24,7 +24,7 @@ const (
 // loadIdentity locks the worker's directory and returns the worker ID, which it generates at the
 // first start. It takes the lock first so that two processes cannot each generate an ID. The caller
 // must close the lock when the worker stops.
-func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err error) {
+func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock *disk.Lock, err error) {
 	const op = "start worker"
 	fs := disk.Of(h)
 	if err := disk.MakePrivateDir(fs, dir); err != nil {
@@ -34,12 +34,13 @@ func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock io.Closer, err
 	// Sync the parent, or a power loss could remove the directory and the worker would restart with
 	// a new ID. This is best effort because the parent may not be readable.
 	_ = disk.SyncDir(fs, fs.PathDir(dir))
-	lock, err = fs.Lock(fs.PathJoin(dir, lockFile))
+	lock, err = disk.LockDir(fs, dir, lockFile)
 	if err != nil {
 		return "", nil, dfs.Errorf(dfs.Unavailable, op, dir,
 			"the directory is in use (%v): stop the other worker, or give this one a directory of its own", err)
 	}
 
+	fs = lock.FS()
 	id, err = readID(fs, fs.PathJoin(dir, idFile))
 	if errors.Is(err, os.ErrNotExist) {
 		id = dfs.WorkerID(fmt.Sprintf("worker-%016x", h.Rand().Uint64()))

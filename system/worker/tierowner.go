@@ -3,13 +3,14 @@ package worker
 import (
 	"context"
 	"errors"
-	"io"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/blockstore"
@@ -34,19 +35,18 @@ type tierOwner struct {
 // ownedTier is a tier directory that this process has locked.
 type ownedTier struct {
 	*tier.Tier
-	lock  io.Closer // nil on a read-only disk
-	token uint64    // 0 if attachTier failed
+	lock  *disk.Lock // nil on a read-only disk
+	token uint64     // 0 if attachTier failed
 }
 
 // attachTier locks a tier's directory and checks that its blocks belong to this worker. It
 // implements blockstore.Config.AttachTier.
 func (w *Worker) attachTier(t *tier.Tier) error {
 	const op = "attach tier"
-	fs := t.FS()
 	dir := t.Dir()
 	owned := &ownedTier{Tier: t}
 	w.tiers = append(w.tiers, owned)
-	lock, lockErr := fs.Lock(fs.PathJoin(dir, tierLockFile))
+	lock, lockErr := t.Lock(tierLockFile)
 	var errno syscall.Errno
 	switch {
 	case lockErr == nil:
@@ -58,6 +58,7 @@ func (w *Worker) attachTier(t *tier.Tier) error {
 		return tier.Convert(lockErr, op, dir)
 	}
 
+	fs := t.FS()
 	var owner tierOwner
 	err := readRecord(fs, dir, tierOwnerFile, &owner)
 	if errors.Is(err, os.ErrNotExist) || (err == nil && owner.Worker != w.id && checkNoBlocks(t) == nil) {
@@ -123,6 +124,17 @@ func (w *Worker) recordClusterInTiers() {
 	}
 }
 
+// checkTierOf returns an error if path is in a tier that has lost its lock. The file there may be
+// another worker's.
+func (w *Worker) checkTierOf(path string) (err error) {
+	for _, t := range w.tiers {
+		if t.lock != nil && strings.HasPrefix(path, t.Dir()+"/") {
+			err = errors.Join(err, t.lock.Check())
+		}
+	}
+	return err
+}
+
 // releaseDirectories unlocks the tiers and the worker's directory.
 func (w *Worker) releaseDirectories() error {
 	var err error
@@ -181,8 +193,8 @@ func (t *ownedTier) probe() error {
 	err := readRecord(fs, t.Dir(), tierOwnerFile, &owner)
 	if errors.Is(err, os.ErrNotExist) || (err == nil && owner.Token != t.token) {
 		return dfs.Errorf(dfs.Conflict, op, t.Dir(),
-			"the directory was emptied, unmounted or replaced while the worker "+
-				"was running: put it back, or empty it and restart the worker")
+			"its file %s was deleted or replaced: put it back, or empty the directory and restart the worker",
+			tierOwnerFile)
 	}
 
 	if err == nil {

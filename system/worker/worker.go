@@ -39,6 +39,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
@@ -135,7 +136,7 @@ type Worker struct {
 	h       host.Host
 	log     *slog.Logger
 	id      dfs.WorkerID
-	lock    io.Closer
+	lock    *disk.Lock // on c.Dir
 	started time.Time
 
 	cluster      atomic.Pointer[dfs.Cluster]        // never nil
@@ -229,8 +230,8 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.Mount = w.mounts.get
 	c.Data.Logger = w.log
 
-	if disk, ok := h.(host.SharedDisk); ok {
-		w.fdServer, err = disk.NewFDServer()
+	if shared, ok := h.(host.SharedDisk); ok {
+		w.fdServer, err = shared.NewFDServer(w.checkTierOf)
 		if err != nil {
 			w.log.Warn("cannot pass file descriptors; local clients without access to the tiers will not use "+
 				"short-circuit reads", "error", err)

@@ -158,7 +158,7 @@ func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, er
 		return nil, errors.Join(err, f.Close(), s.fs.Remove(path))
 	}
 
-	made, err := newSegmentFile(f, s.fs, dir)
+	made, err := newSegmentFile(f, s.fs, path)
 	if err != nil { // Remove the file so that the name can be reused.
 		return nil, errors.Join(err, s.fs.Remove(path))
 	}
@@ -189,5 +189,5 @@ func (s segmentFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newSegmentFile(f, s.fs, dir)
+	return newSegmentFile(f, s.fs, path)
 }

@@ -3,7 +3,6 @@ package raftjournal
 import (
 	"context"
 	"errors"
-	"io"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -30,7 +29,7 @@ type Journal struct {
 	ctx    context.Context // canceled when the journal stops
 	cancel context.CancelFunc
 
-	lock       io.Closer
+	lock       *disk.Lock
 	log        *logStore
 	snapshots  *snapshotStore
 	snapshotAt atomic.Int64 // the value of log.appended when this member last took a snapshot

@@ -136,13 +136,15 @@ func (j *Journal) lockDir() (err error) {
 		return diskError(err, "open journal", dir)
 	}
 
-	j.lock, err = j.fs.Lock(j.fs.PathJoin(dir, lockFileName))
+	j.lock, err = disk.LockDir(j.fs, dir, lockFileName)
 	if err != nil {
 		return &dfs.Error{
 			Kind: dfs.Unavailable, Op: "open journal", Path: dir, Err: err, Detail: "another process has " +
 				"this directory: stop it, or give this member a directory of its own; " + err.Error(),
 		}
 	}
+
+	j.fs = fileSystem{j.lock.FS()}
 	return nil
 }
 

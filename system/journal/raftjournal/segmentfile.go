@@ -4,6 +4,8 @@ import (
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // zeroAheadBytes is how much of a segment is zero-filled at a time, ahead of the entries. Syncing a
@@ -17,12 +19,15 @@ var zeros = sync.OnceValue(func() []byte { return make([]byte, zeroAheadBytes) }
 // segmentFile is a log segment that is open for writing. Its first Sync also syncs the directory,
 // as raft-wal requires. It is used by one goroutine at a time.
 //
+// Writes to a deleted file succeed, so it checks before each write that the file still exists, and
+// that the journal still has its lock.
+//
 // It zero-fills only past the written data and within the file's size. That range already reads as
 // zeros, so a partial or failed fill is invisible.
 type segmentFile struct {
 	vfs.File
 	fs   fileSystem
-	dir  string
+	path string
 	size int64
 
 	end    int64 // end of the written data
@@ -33,17 +38,21 @@ type segmentFile struct {
 }
 
 // newSegmentFile takes ownership of f, even on error.
-func newSegmentFile(f vfs.File, fs fileSystem, dir string) (*segmentFile, error) {
+func newSegmentFile(f vfs.File, fs fileSystem, path string) (*segmentFile, error) {
 	info, err := f.Stat()
 	if err != nil {
 		_ = f.Close()
 		return nil, err
 	}
-	return &segmentFile{File: f, fs: fs, dir: dir, size: info.Size()}, nil
+	return &segmentFile{File: f, fs: fs, path: path, size: info.Size()}, nil
 }
 
 // WriteAt implements types.WritableFile.
 func (f *segmentFile) WriteAt(p []byte, off int64) (int, error) {
+	if err := disk.CheckExists(f.fs.FS, f.path); err != nil {
+		return 0, err
+	}
+
 	n, err := f.File.WriteAt(p, off)
 	f.end = max(f.end, off+int64(n))
 	return n, err
@@ -71,6 +80,6 @@ func (f *segmentFile) Sync() error {
 	}
 	// The error is sticky: the file may vanish in a crash, so no append to it may be acknowledged.
 	// Repairing the log creates a new segmentFile, which retries.
-	f.once.Do(func() { f.dirErr = f.fs.syncDir(f.dir) })
+	f.once.Do(func() { f.dirErr = f.fs.syncDir(f.fs.PathDir(f.path)) })
 	return f.dirErr
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // This file handles a disk that hangs. Raft writes its log in its main loop and sends heartbeats
@@ -44,17 +45,34 @@ type diskState struct {
 // checkDisk gathers what Status reports about the disk, so that Status need not wait for it.
 func (j *Journal) checkDisk() {
 	defer j.watchdog.End(j.watchdog.Begin())
-	state := &diskState{logBytes: j.log.sizeBytes()}
-	if j.config.Health != nil {
+	state := &diskState{logBytes: j.log.sizeBytes(), fault: diskError(j.lock.Check(), "check disk", j.config.Dir)}
+	if state.fault == nil && j.config.Health != nil {
 		state.fault = j.config.Health()
 	}
 	j.disk.Store(state)
 }
 
+// diskCheckLoop runs checkDisk, and stops this member once it has lost state that it acknowledged.
 func (j *Journal) diskCheckLoop() {
 	for j.host.Sleep(j.ctx, min(j.config.Timing.Heartbeat, maxDiskCheckInterval)) == nil {
 		j.checkDisk()
+		if err := j.lostState(); err != nil {
+			j.fail(err)
+			return
+		}
 	}
+}
+
+// lostState returns Corrupted if a directory or a part of the log was deleted while in use.
+func (j *Journal) lostState() error {
+	if fault := j.disk.Load().fault; errors.Is(fault, disk.ErrLockLost) {
+		return dfs.Errorf(dfs.Corrupted, "check the directories of master", j.config.ID, "%s: put it back and "+
+			"restart the master, or see \"A master lost its disk\" in docs/guide/recovery.md", dfs.DetailOf(fault))
+	}
+	if err := j.log.failed(); dfs.IsKind(err, dfs.Corrupted) {
+		return corruptedError("write log", j.config.Dir, "%s", dfs.DetailOf(err))
+	}
+	return nil
 }
 
 // stall returns an error if the disk is stalled.

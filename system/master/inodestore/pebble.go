@@ -3,7 +3,6 @@ package inodestore
 import (
 	"encoding/binary"
 	"errors"
-	"io"
 	"sync"
 	"sync/atomic"
 
@@ -37,7 +36,7 @@ type pebbleStore struct {
 
 	health diskHealth
 
-	lock    io.Closer   // the lock on dir
+	lock    *disk.Lock  // the lock on dir
 	applyMu sync.Mutex  // excludes Apply during the final step of Checkpoint
 	batch   pebbleBatch // reused by each Apply
 	// When Apply last started a flush, flushStarted was its index. ingested counts the bytes of
@@ -59,7 +58,7 @@ func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 		return nil, diskError(err, "open inode store", dir)
 	}
 
-	lock, err := s.fs.Lock(s.fs.PathJoin(dir, lockFileName))
+	lock, err := disk.LockDir(s.fs, dir, lockFileName)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "open inode store", dir,
 			"another process uses this directory: stop it, or "+
@@ -67,6 +66,8 @@ func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	}
 
 	s.lock = lock
+	s.fs = fileSystem{lock.FS()}
+
 	// Pebble takes the space for its memtables out of the block cache, and normally holds two: the
 	// active one and a spare. Without this allowance, a small cache would hold no blocks at all.
 	s.block = pebble.NewCache(opts.BlockCacheBytes + 2*int64(opts.MemTableBytes))

@@ -1,6 +1,7 @@
 package inodestore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 const (
@@ -25,8 +27,8 @@ const (
 
 // FaultReporter is a Store that writes to its disk in the background.
 type FaultReporter interface {
-	// Fault returns why the background writes are failing, or nil if they are not. It does not
-	// block.
+	// Fault returns why the background writes are failing, or nil if they are not. The error wraps
+	// disk.ErrLockLost if they can never succeed again. Fault blocks while the disk hangs.
 	Fault() error
 }
 
@@ -39,7 +41,9 @@ type diskHealth struct {
 }
 
 // Fault implements FaultReporter.
-func (s *pebbleStore) Fault() error { return diskError(s.health.fault(), "write inode store", s.dir) }
+func (s *pebbleStore) Fault() error {
+	return diskError(cmp.Or(s.lock.Check(), s.health.fault()), "write inode store", s.dir)
+}
 
 func (d *diskHealth) fault() error {
 	d.mu.Lock()
@@ -53,7 +57,7 @@ func (d *diskHealth) fault() error {
 // systemError returns err if the file system caused it, and nil otherwise. It filters out empty
 // flushes and canceled compactions, which Pebble also reports as errors.
 func systemError(err error) error {
-	if errno := syscall.Errno(0); errors.As(err, &errno) {
+	if errno := syscall.Errno(0); errors.As(err, &errno) || errors.Is(err, disk.ErrLockLost) {
 		return err
 	}
 	return nil

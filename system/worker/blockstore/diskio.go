@@ -293,8 +293,9 @@ func (d *diskIO) writeHeader(ctx context.Context, b *filePair, persisted bool) e
 }
 
 // diskError converts an I/O error on one file to a dfs.Error and updates the tier's health. EROFS
-// makes the tier read-only, and errors in too many files fail it (see tier.Tier.RecordFileError). A
-// full disk or a lack of descriptors does not affect the tier. The caller must not hold mu.
+// makes the tier read-only. A lost lock fails it, and so do errors in too many files (see
+// tier.Tier.RecordFileError). A full disk or a lack of descriptors does not affect the tier. The
+// caller must not hold mu.
 func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 	converted := tier.Convert(err, op, path)
 	switch dfs.KindOf(converted) {
@@ -310,7 +311,7 @@ func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 		d.index.mu.Unlock()
 	case dfs.Unavailable:
 		pair := strings.TrimSuffix(path, filepath.Ext(path))
-		if t := d.tiers[tierIndex]; t.RecordFileError(d.h.Now(), pair) {
+		if t := d.tiers[tierIndex]; errors.Is(err, disk.ErrLockLost) || t.RecordFileError(d.h.Now(), pair) {
 			d.failTier(tierIndex, converted)
 		} else if t.Failed() == nil {
 			d.log.Warn("I/O error in a cache file", "tier", t.Name(), "error", converted)

@@ -219,6 +219,9 @@ func (s *Store) attachTier(t *tier.Tier) error {
 	return err
 }
 
+// FailTier takes one of the store's tiers out of service until restart, and drops its blocks.
+func (s *Store) FailTier(t *tier.Tier, cause error) { s.disk.failTier(slices.Index(s.tiers, t), cause) }
+
 // anyTierWorks reports whether at least one tier is readable.
 func (s *Store) anyTierWorks() bool {
 	for _, t := range s.tiers {

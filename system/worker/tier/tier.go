@@ -129,6 +129,18 @@ func (t *Tier) Watermarks() (low, high int64) { return t.low, t.high }
 // FS returns the file system of the directory.
 func (t *Tier) FS() vfs.FS { return t.fs }
 
+// Lock locks the directory with the named file, and makes FS fail once that lock is lost. It must
+// be called before the tier is used concurrently. See disk.LockDir.
+func (t *Tier) Lock(name string) (*disk.Lock, error) {
+	lock, err := disk.LockDir(t.fs, t.Dir(), name)
+	if err != nil {
+		return nil, err
+	}
+
+	t.fs = lock.FS()
+	return lock, nil
+}
+
 // Watchdog returns the watchdog to which all operations on the tier's disk must be reported.
 func (t *Tier) Watchdog() *disk.Watchdog { return t.watchdog }
 
@@ -296,6 +308,9 @@ func Convert(err error, op, path string) error {
 		return err
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded): // not a disk fault
 		return dfs.Wrap(err, op, path)
+	case errors.Is(err, disk.ErrLockLost):
+		return &dfs.Error{Kind: dfs.Unavailable, Op: op, Path: path, Err: err,
+			Detail: err.Error() + ": put it back if you can, and restart the worker"}
 	case errors.Is(err, trust.ErrUntrusted):
 		return &dfs.Error{Kind: dfs.PermissionDenied, Op: op, Path: path, Err: err, Detail: err.Error()}
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
