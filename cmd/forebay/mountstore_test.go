@@ -534,6 +534,61 @@ func TestMountStoreDaemonDies(t *testing.T) {
 	b.has("new", "onetwo")
 }
 
+// TestMountStoreCacheDeletedInUse checks that the mount ends with a clear error, keeps covering its
+// directory, and can be mounted again.
+func TestMountStoreCacheDeletedInUse(t *testing.T) {
+	t.Parallel()
+	const mount = `forebay mount "$PWD/store" mnt`
+	m := newMachine(t, ordinaryUser)
+	m.ok("mkdir mnt store; echo old > store/f")
+
+	p := m.start(mount, "is mounted")
+	m.ok("rm -r .cache/forebay/*/staging; echo new > mnt/f; cat store/f", "new")
+	m.ok("mv .cache trash")
+	if p.wait() == 0 || !strings.Contains(p.output(), "was deleted or damaged while in use") {
+		t.Errorf("the mount does not report its deleted cache:\n%s", p.output())
+	}
+
+	m.fails("touch mnt/g", "not connected")
+	m.fails("ls .cache")
+	m.ok(mount+" --background; cat mnt/f; fusermount3 -u mnt", "new")
+}
+
+// TestMountStorePartlyDeletedCache checks that such a cache is used or emptied, unless it may have
+// the only copy of a file.
+func TestMountStorePartlyDeletedCache(t *testing.T) {
+	t.Parallel()
+	const mount = `forebay mount "$PWD/store" mnt`
+	m := newMachine(t, root)
+	m.ok("mkdir mnt store; seq 500000 > store/large; echo small > store/small")
+
+	use := func() {
+		t.Helper()
+		m.ok(mount + " --background; echo more >> mnt/log; diff -r mnt store; umount mnt")
+		m.awaitNothingLeft()
+	}
+
+	use()
+	for _, part := range []string{
+		"journal", "journal/log/*.wal", "metadata", "metadata/*/*.sst", "journal metadata",
+		"worker", "worker/worker.id", "worker/ssd/tier.id", "../lock ../mount.json",
+	} {
+		t.Log("without", part)
+		m.ok("cd .cache/forebay/*/state; rm -r " + part)
+		use()
+	}
+
+	p := m.start(mount, "is mounted")
+	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
+	p.wait()
+	m.awaitNoProcess()
+
+	m.ok("rm .cache/forebay/*/state/worker/worker.id")
+	m.fails(mount, "partly deleted", "move that directory away")
+	m.ok("mv .cache/forebay/*/state saved; ls saved/worker/ssd/*/*.data")
+	use()
+}
+
 // TestMountWithoutRootIsNotRecreated checks that a user's mount that cannot be resumed keeps
 // covering its directory.
 func TestMountWithoutRootIsNotRecreated(t *testing.T) {

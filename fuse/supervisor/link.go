@@ -79,9 +79,9 @@ func (l *Link) HoldDevice(device *os.File) error { return l.HoldBackingFile(devi
 // DropDevice makes the supervisor close the kernel connection, so the next daemon mounts afresh.
 func (l *Link) DropDevice() { l.DropBackingFile(deviceKey) }
 
-// Unmounted reports that the mount has ended. However the daemon then exits, the supervisor does
-// not restart it, and exits with the same code.
-func (l *Link) Unmounted() { _ = l.send(unmountedKey, nil) }
+// Ended reports that the mount was unmounted, or can never be served again. However the daemon then
+// exits, the supervisor does not restart it, and exits with the same code.
+func (l *Link) Ended() { _ = l.send(endedKey, nil) }
 
 // HoldBackingFile passes a backing file to the supervisor. The descriptor survives a crash as soon
 // as this returns.

@@ -67,7 +67,7 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 		start := time.Now()
 		err := s.runOnce(ctx, d)
 		stuck := errors.Is(err, ErrStuck)
-		if err == nil || s.unmounted || (deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint)) {
+		if err == nil || s.ended || (deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint)) {
 			return err
 		}
 

@@ -29,12 +29,12 @@ import (
 // environment variable keysVariable lists the keys in order.
 //
 // Each message from the daemon is one key. If a descriptor is attached, the supervisor keeps it
-// under that key. Otherwise the supervisor closes the key's file. unmountedKey has no file.
+// under that key. Otherwise the supervisor closes the key's file. endedKey has no file.
 const (
 	keysVariable = "_FOREBAY_SUPERVISOR_KEYS"
 	firstFD      = 3
 	deviceKey    = 0  // the key of /dev/fuse; all other keys are the IDs of passthrough backing files
-	unmountedKey = -1 // reports that the mount has ended, so the daemon must not be restarted
+	endedKey     = -1 // reports that the mount has ended, so the daemon must not be restarted
 	keyBytes     = 4
 	memoryBytes  = 1 << 30 // the size of the shared memory, whose pages are allocated only when used
 )
@@ -45,7 +45,7 @@ type Supervisor struct {
 	memory     *os.File
 	held       map[int32]*os.File
 	incomplete bool // a descriptor that the daemon sent was not received, so the mount cannot be resumed
-	unmounted  bool // the daemon has sent unmountedKey; Reset does not clear this
+	ended      bool // the daemon has sent endedKey; Reset does not clear this
 }
 
 // CanResume reports whether the next daemon will resume an existing mount.
@@ -58,7 +58,7 @@ func (s *Supervisor) Reset() {
 		_ = file.Close()
 	}
 	_ = s.memory.Close()
-	*s = Supervisor{unmounted: s.unmounted}
+	*s = Supervisor{ended: s.ended}
 }
 
 // Start starts a daemon. The caller must call wait, which is like cmd.Wait but can also return
@@ -142,7 +142,7 @@ func (s *Supervisor) receive(socket int) {
 		}
 
 		key := int32(binary.NativeEndian.Uint32(message))
-		s.unmounted = s.unmounted || key == unmountedKey
+		s.ended = s.ended || key == endedKey
 		_ = s.held[key].Close()
 		delete(s.held, key)
 

@@ -49,6 +49,8 @@ type Dir struct {
 	used   atomic.Int64 // the bytes that are reserved
 	unsent unsentFiles
 
+	allowCleanup func() // undoes disk.KeepFromCleanup; nil on a simulated disk
+
 	mu        sync.Mutex
 	spare     []*file
 	closed    bool
@@ -107,6 +109,10 @@ func Prepare(path string) (string, error) {
 // New returns the staging directory at path on h's disk, which must exist. state may be nil.
 func New(h host.Host, path string, limitBytes int64, state *recovery.State) *Dir {
 	d := &Dir{Path: path, Limit: limitBytes, host: h, disk: disk.Of(h), state: state, lastID: state.Sequence()}
+	if d.disk == disk.Real {
+		d.allowCleanup = disk.KeepFromCleanup(path)
+	}
+
 	d.recountUnsent()
 	return d
 }
@@ -151,6 +157,9 @@ func (d *Dir) Close() {
 	for _, f := range spare {
 		d.remove(f)
 	}
+	if d.allowCleanup != nil {
+		d.allowCleanup()
+	}
 }
 
 // create returns an empty file, which the caller must pass to discard or preserve.
@@ -164,15 +173,40 @@ func (d *Dir) create() (*file, error) {
 		d.remove(f)
 	}
 
+	if err := d.recreate(); err != nil {
+		return nil, d.createError(err)
+	}
+
 	path := filepath.Join(d.Path, strings.Replace(filePattern, "*", d.randomName(), 1))
 	scratch, err := disk.CreateScratch(d.disk, path)
 	if err != nil {
-		return nil, dfs.Errorf(dfs.NoSpace, "stage", d.Path, "%v: choose another --staging-dir", err)
+		return nil, d.createError(err)
 	}
 
 	f := &file{ScratchFile: scratch, path: path}
 	d.assignID(f)
 	return f, nil
+}
+
+// recreate creates the directory again if it was deleted, and refuses one that another user has put
+// in its place. It creates no parents, whose absence may mean that a disk was unmounted.
+func (d *Dir) recreate() error {
+	if d.disk != disk.Real {
+		return nil
+	}
+
+	if err := os.Mkdir(d.Path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+		return err
+	}
+	return trust.CheckDir(d.Path)
+}
+
+func (d *Dir) createError(err error) error {
+	kind := dfs.Unknown
+	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+		kind = dfs.NoSpace
+	}
+	return dfs.Errorf(kind, "stage", d.Path, "%v: choose another --staging-dir", err)
 }
 
 func (d *Dir) randomName() string { return fmt.Sprintf("%016x", d.host.Rand().Uint64()) }

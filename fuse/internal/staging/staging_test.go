@@ -109,9 +109,29 @@ func TestPreserveFails(t *testing.T) {
 	if kept, err := s.preserve(file, 1, "f"); err == nil || kept != file.path {
 		t.Errorf("Preserve returned %s, %v; the file is at %s", kept, err, file.path)
 	}
-	if _, err := s.create(); !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
-		t.Errorf("a missing directory: %v", err)
+}
+
+// TestDeletedDirectory checks that the directory is recreated, but not its parent, and that one
+// which other users can change is refused.
+func TestDeletedDirectory(t *testing.T) {
+	parent := t.TempDir()
+	s := New(host.NewReal(), filepath.Join(parent, "staging"), 0, nil)
+	file, err := s.create()
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer file.Close()
+
+	refused := func(change error) {
+		t.Helper()
+		_, err := s.create()
+		if change != nil || err == nil || dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "--staging") {
+			t.Errorf("the change returned %v, and create %v", change, err)
+		}
+	}
+
+	refused(os.Chmod(s.Path, 0o777))
+	refused(os.RemoveAll(parent))
 }
 
 // TestUnsentBytes checks that preserved copies and the files of a dead daemon use staging space

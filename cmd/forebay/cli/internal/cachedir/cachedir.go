@@ -4,7 +4,7 @@
 //
 // A store's directories are named ROOT/NAME-HASH-NUMBER, one for each simultaneous FUSE mount. The
 // store's location determines HASH. NUMBER is random, because a process whose directory was deleted
-// still writes to its path. A directory belongs to the process that holds the flock on its lock
+// can still save its record. A directory belongs to the process that holds the flock on its lock
 // file. ROOT has a lock file too, which is held briefly to choose or remove a directory.
 package cachedir
 
@@ -84,9 +84,10 @@ type Dir struct {
 	Path   string
 	Record Record
 
-	lock     *os.File // nil unless this process has claimed the directory
-	inUse    bool     // another process held the lock when the directory was listed
-	lastUsed time.Time
+	lock         *os.File // nil unless this process has claimed the directory
+	allowCleanup func()   // undoes disk.KeepFromCleanup; set with lock
+	inUse        bool     // another process held the lock when the directory was listed
+	lastUsed     time.Time
 }
 
 // Request says for which FUSE mount Claim must find a directory.
@@ -212,6 +213,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		return nil, err
 	}
 
+	d.allowCleanup = disk.KeepFromCleanup(d.Path)
 	statedir.MarkTree(d.Path)
 	d.Record.Store = r.Store
 	d.Record.MountPoint = r.MountPoint
@@ -324,9 +326,11 @@ func list(root string) (dirs []*Dir) {
 	return dirs
 }
 
-// isCache reports whether d has one of the files that Claim creates. Otherwise it is another
-// program's, or it was deleted and a running worker has recreated a part of it.
-func (d *Dir) isCache() bool { return d.mayHave(lockFile) || d.mayHave(recordFile) }
+// isCache reports whether d has one of the files that a FUSE mount creates. Otherwise it is another
+// program's.
+func (d *Dir) isCache() bool {
+	return d.mayHave(lockFile) || d.mayHave(recordFile) || d.mayHave(filepath.Join(stateDir, "worker", "worker.id"))
+}
 
 func (d *Dir) mayHave(name string) bool {
 	_, err := os.Stat(filepath.Join(d.Path, name))
@@ -429,10 +433,6 @@ func (d *Dir) Save() error {
 }
 
 func (d *Dir) save() error {
-	if !d.isCache() {
-		return errors.New("it was deleted while in use")
-	}
-
 	text, err := json.MarshalIndent(d.Record, "", "  ")
 	if err != nil {
 		return err
@@ -459,11 +459,8 @@ func (d *Dir) save() error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Release unlocks a directory that Claim returned. If the directory was deleted meanwhile, Release
-// removes what was cached there since.
+// Release unlocks a directory that Claim returned.
 func (d *Dir) Release() {
-	if !d.isCache() && d.Record.Persisted && d.UnsentFiles() == 0 {
-		d.remove()
-	}
+	d.allowCleanup()
 	_ = d.lock.Close()
 }

@@ -161,7 +161,7 @@ func Command(
 				if store.uri != "" {
 					return d.serveStore(cmd.Context(), store)
 				}
-				return d.serve(cmd.Context(), string(o.Root))
+				return d.serve(cmd.Context(), string(o.Root), nil)
 			}
 
 			// Check only here: a daemon that is restarted later must wait for the masters.
@@ -298,6 +298,9 @@ func (d *daemon) retryWhileDown(ctx context.Context, try func() error) error {
 	for attempt := 1; ; attempt++ {
 		err := try()
 		down := dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded)
+		if err != nil && !down && !d.options.Supervisor.Resuming() {
+			d.options.Supervisor.Ended() // Over a stale mount, the supervisor would try forever.
+		}
 		if !down || !d.h.Now().Before(deadline) {
 			return err
 		}
@@ -329,7 +332,10 @@ func checkRoot(ctx context.Context, c *client.Client, o *fuse.Options) error {
 // serve mounts the configured cluster, and returns nil once the file system is unmounted. When ctx
 // ends, it unmounts as soon as the mount is no longer in use, because exiting earlier would lose
 // unflushed writes. source names what is mounted, for the user.
-func (d *daemon) serve(ctx context.Context, source string) error {
+//
+// watch, if not nil, runs until its context ends. If it fails, serve returns that error and leaves
+// the mount in place, so that programs get errors instead of writing to the directory beneath it.
+func (d *daemon) serve(ctx context.Context, source string, watch func(context.Context) error) error {
 	con := d.con
 	conf := d.conf
 	dialer := d.dialer
@@ -405,24 +411,42 @@ func (d *daemon) serve(ctx context.Context, source string) error {
 		return err
 	}
 
-	mounted, unmounted := h.WithCancel(context.WithoutCancel(ctx))
-	h.Go("wait-for-unmount", func() { m.Wait(); unmounted() })
+	mounted, end := h.WithCancel(context.WithoutCancel(ctx))
+	h.Go("wait-for-unmount", func() { m.Wait(); end() })
+
+	watcher := host.NewGroup(h, 0)
+	if watch != nil {
+		_ = watcher.Go(context.Background(), "watch-servers", func() error {
+			defer end()
+			return watch(mounted)
+		})
+	}
 
 	select {
 	case <-mounted.Done():
-		return nil
 	case <-ctx.Done():
+		d.unmount(mounted, m)
+		end()
 	}
 
-	systemd.AwaitApplications(mounted, h)
-	if err = m.Unmount(); err != nil {
-		fmt.Fprintf(con.Err, "forebay: the FUSE mount is in use, and will be unmounted when it is free: %v\n", err)
+	err = watcher.Wait(context.Background())
+	if err != nil {
+		o.Supervisor.Ended() // Another daemon would have no servers either.
+	}
+	return err
+}
+
+// unmount unmounts m as soon as it is no longer in use, unless ctx ends first.
+func (d *daemon) unmount(ctx context.Context, m *fuse.Mounted) {
+	systemd.AwaitApplications(ctx, d.h)
+	err := m.Unmount()
+	if err != nil {
+		fmt.Fprintf(d.con.Err, "forebay: the FUSE mount is in use, and will be unmounted when it is free: %v\n", err)
 	}
 
-	for attempt := 1; err != nil && unmountBackoff.Wait(mounted, h, attempt) == nil; attempt++ {
+	for attempt := 1; err != nil && unmountBackoff.Wait(ctx, d.h, attempt) == nil; attempt++ {
 		err = m.Unmount()
 	}
-	return nil
 }
 
 // MountHelper translates the arguments that mount(8) passes to mount.fuse.forebay into a command

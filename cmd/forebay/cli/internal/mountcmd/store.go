@@ -210,13 +210,14 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 		describe(d.con, store.Dir)
 	}
 
-	err = d.serve(ctx, store.Dir.Record.Store)
+	err = d.serve(ctx, store.Dir.Record.Store, store.Wait)
 	d.dialer.Close()
 	if err != nil {
-		return errors.Join(err, store.Close())
+		_ = store.Close() // Report the first error.
+		return err
 	}
 
-	o.Supervisor.Unmounted()
+	o.Supervisor.Ended()
 	err = store.Persist(context.WithoutCancel(ctx), func(files int) {
 		fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI)
 	})

@@ -140,6 +140,11 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 // resume starts the servers as the crashed process had them. After an error, the caller must call
 // Close.
 func (s *Store) resume(ctx context.Context) error {
+	if !s.Dir.HasState() {
+		return dfs.Errorf(dfs.NotFound, "resume", s.cfg.MountPoint,
+			"its cache is gone: the FUSE mount must be recreated")
+	}
+
 	if s.Dir.Record.Public {
 		s.store.SetPublic()
 	}
@@ -231,6 +236,8 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		record.AccessID = id
 	}
 
+	nonePending := record.Persisted
+
 	// Save these before anything is cached or written.
 	record.Public = access.Public
 	record.POSIX = access.POSIX
@@ -241,9 +248,14 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		return err
 	}
 
-	if err := s.startServers(ctx); err != nil {
+	err := s.startServers(ctx)
+	if dfs.IsKind(err, dfs.Corrupted) && nonePending {
+		err = s.startEmpty(ctx)
+	}
+	if err != nil {
 		return err
 	}
+
 	if s.snapshot != nil {
 		return s.attachSnapshot(ctx, m)
 	}
@@ -251,6 +263,15 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		return err
 	}
 	return s.prepareForOutage(ctx)
+}
+
+// startEmpty starts the servers without the damaged state of earlier runs.
+func (s *Store) startEmpty(ctx context.Context) error {
+	s.cfg.Log.Warn("emptying the cache, because it is damaged or was partly deleted", "dir", s.Dir.Path)
+	if err := s.Dir.RemoveState(); err != nil {
+		return err
+	}
+	return s.startServers(ctx)
 }
 
 // discard removes the state of earlier runs, after it has uploaded the files that they left
@@ -273,6 +294,17 @@ func (s *Store) discard(ctx context.Context) error {
 // SetLocalCheck makes the doctor report the problems that check returns.
 func (s *Store) SetLocalCheck(check func() []string) { s.cluster.SetLocalCheck(check) }
 
+// Wait returns nil when ctx ends, or Corrupted if the master stops for good before that. It may run
+// concurrently with all methods but Close.
+func (s *Store) Wait(ctx context.Context) error {
+	if s.cluster.Wait(ctx) == nil {
+		return nil
+	}
+	return dfs.Errorf(dfs.Corrupted, "serve", s.cfg.MountPoint, "its cache %s was deleted or damaged while in use: "+
+		"stop the programs that write to the mount, and mount the store again", s.Dir.Path)
+}
+
+// startServers returns Corrupted if the state is damaged, or if its parts do not belong together.
 func (s *Store) startServers(ctx context.Context) (err error) {
 	options := map[string]map[string]string{s.store.URI: s.store.Options}
 	if s.snapshot != nil {
@@ -283,7 +315,12 @@ func (s *Store) startServers(ctx context.Context) (err error) {
 		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
 		Drivers: drivers.Drivers{Options: options, Opened: s.noteCredentials},
 	})
-	if err != nil {
+	if dfs.IsKind(err, dfs.Corrupted) || dfs.IsKind(err, dfs.Conflict) {
+		s.cfg.Log.Debug("cannot open the cache", "error", err) // Its advice is for clusters.
+		return dfs.Errorf(dfs.Corrupted, "use the cache", s.Dir.StateDir(), "it is damaged or was partly deleted, "+
+			"and its last run may have left files that are not in the store (new empty ones, or those written with "+
+			"ASYNC_THROUGH): move that directory away to mount without them")
+	} else if err != nil {
 		return err
 	}
 
