@@ -160,6 +160,8 @@ func (w *Writer) SetContentXattrs(xattrs map[string][]byte) { w.w.SetContentXatt
 //
 // Close applies modTime, with one exception. If another client has set the file's modification time
 // since the last buffered write, to a value other than baseModTime, Close keeps that value.
+//
+// Unstable: for Forebay's own packages.
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
 	w.w.SetBuffered(modTime, baseModTime, written)
 }

@@ -23,6 +23,17 @@ const (
 	dfsPackage    = module + "system/dfs"
 )
 
+// unstableMethods are exported only for Forebay's own packages, as their comments say.
+var unstableMethods = map[string][]string{
+	"client.Writer": {"SetBuffered"},
+	"dfs.FileStatus": {
+		"ArchivedFor", "CheckCopyable", "CopyOf", "HasStoredProperties", "KnownProperties", "Moved", "PlainMode",
+		"SamePermissions",
+	},
+	"dfs.Properties": {"Edited", "Encode"},
+	"dfs.Scope":      {"Reaches", "Refusal"},
+}
+
 // TestGoAPI checks that the Go API still has every feature of every release, and that it mentions
 // no package that is unstable.
 func TestGoAPI(t *testing.T) {
@@ -124,7 +135,7 @@ func (a *api) addType(name string, o *types.TypeName) {
 	}
 
 	for m := range types.NewMethodSet(types.NewPointer(o.Type())).Methods() {
-		if m.Obj().Exported() {
+		if m.Obj().Exported() && !slices.Contains(unstableMethods[name], m.Obj().Name()) {
 			a.add("%s.%s %s", name, m.Obj().Name(), a.describe(m.Type()))
 		}
 	}

@@ -22,7 +22,8 @@ import (
 // release returned.
 func TestSavedState(t *testing.T) {
 	testenv.NeedRoot(t)
-	testenv.NeedPrograms(t, "unshare", "ip", "tar", "bash")
+	testenv.NeedPrograms(t, "unshare", "ip", "tar", "bash", "curl")
+	testenv.NeedFUSE(t)
 
 	if *freeze != "" {
 		runScript(t, "create.sh", filepath.Join("testdata", *freeze, "state.tar.gz"))

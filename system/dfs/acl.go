@@ -150,9 +150,13 @@ func (a ACL) Plain(mode uint32) uint32 {
 }
 
 // PlainMode returns the mode for a copy of the file that has no ACL, as in an under store.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) PlainMode() uint32 { return ACLIn(s.Xattr, ACLXattr).Plain(s.Mode) }
 
 // SamePermissions reports whether s and o have the same mode, owner, group and ACL.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) SamePermissions(o *FileStatus) bool {
 	return s.Mode == o.Mode && s.Owner == o.Owner && s.Group == o.Group &&
 		slices.Equal(s.Xattr[ACLXattr], o.Xattr[ACLXattr])

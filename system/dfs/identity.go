@@ -46,6 +46,8 @@ func (s Scope) Restricted() bool { return s != Scope{} }
 func (s Scope) Contains(p Path) bool { return s.Path == "" || s.Path.Contains(p) }
 
 // Reaches reports whether p is in s, or is on the way to it.
+//
+// Unstable: for Forebay's own packages.
 func (s Scope) Reaches(p Path) bool { return s.Contains(p) || p.Contains(s.Path) }
 
 // Writable reports whether s permits changing p.
@@ -65,6 +67,8 @@ func (s Scope) String() string {
 }
 
 // Refusal returns the PermissionDenied error for an operation that s does not permit.
+//
+// Unstable: for Forebay's own packages.
 func (s Scope) Refusal(op, path string) error {
 	return Errorf(PermissionDenied, op, path, "the credential is %v, which excludes this: use another one", s)
 }

@@ -66,6 +66,8 @@ type Storage struct {
 }
 
 // Encode returns the value for PropertiesXattr. Equal properties have equal encodings.
+//
+// Unstable: for Forebay's own packages.
 func (p Properties) Encode() []byte {
 	value, _ := json.Marshal(p) // Strings and numbers can always be encoded.
 	return value
@@ -119,6 +121,8 @@ func PropertiesIn(xattrs map[string][]byte) (Properties, bool) {
 
 // KnownProperties returns the properties that the namespace has for s. Their field InStore is set
 // if the under store must be asked for the true ones.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) KnownProperties() Properties {
 	p, found := PropertiesIn(s.Xattr)
 	inObjectStore := s.HasStoredProperties()
@@ -128,6 +132,8 @@ func (s *FileStatus) KnownProperties() Properties {
 
 // HasStoredProperties reports whether an under store can be asked for the properties of s. A file
 // of a dataset snapshot has only those in its manifest.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) HasStoredProperties() bool {
 	return s.ObjectStore != "" && s.Type == TypeFile && s.Snapshot == nil
 }
@@ -137,6 +143,8 @@ func (s *FileStatus) HasStoredProperties() bool {
 var contentMetadata = []string{"md5chksum", "mtime", "s3cmd-attrs"}
 
 // Edited returns the properties that an object keeps when its content is changed.
+//
+// Unstable: for Forebay's own packages.
 func (p Properties) Edited() Properties {
 	p.Metadata = maps.Clone(p.Metadata)
 	for _, name := range contentMetadata {

@@ -197,6 +197,8 @@ func (s *FileStatus) IsDir() bool { return s.Type == TypeDirectory }
 const MovedXattr = "forebay.moved"
 
 // Moved reports whether s is a stub (see MovedXattr).
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) Moved() bool {
 	_, moved := s.Xattr[MovedXattr]
 	return moved && s.Symlink() != ""
@@ -211,6 +213,8 @@ const ArchivedXattr = "forebay.archived"
 func ArchiveMark(file, link InodeID) []byte { return fmt.Appendf(nil, "%d %d", file, link) }
 
 // ArchivedFor decodes s's ArchiveMark. It returns zeros if there is none.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) ArchivedFor() (file, link InodeID) {
 	if _, err := fmt.Sscanf(string(s.Xattr[ArchivedXattr]), "%d %d", &file, &link); err != nil {
 		return 0, 0
@@ -238,6 +242,8 @@ func CopyMark(source *FileStatus, version uint32) string {
 }
 
 // CopyOf reports whether s is marked as a current copy of source.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) CopyOf(source *FileStatus) bool {
 	return s.Completed && s.Length == source.Length && string(s.Xattr[CopiedXattr]) == CopyMark(source, s.Version)
 }
@@ -251,6 +257,8 @@ func (s *FileStatus) Special() string { return s.targetOf(TypeSpecial) }
 
 // CheckCopyable returns UnsupportedFeature for a FIFO, socket or device. Copying its content would
 // produce an empty regular file.
+//
+// Unstable: for Forebay's own packages.
 func (s *FileStatus) CheckCopyable() error {
 	if s.Special() == "" {
 		return nil

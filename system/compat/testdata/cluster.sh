@@ -3,11 +3,19 @@
 
 export FOREBAY_CONFIG=/srv/forebay.yaml
 
+store_options=(-O endpoint=http://127.0.0.1:19900 -O access_key=forebay-lab -O secret_key=forebay-lab-secret)
+
 await() { until "$@" >/dev/null 2>&1; do sleep 0.05; done; }
 
 start_store() {
 	forebay-lab store --dir /srv/store --latency 0s >&2 &
+	store=$!
 	await bash -c ': </dev/tcp/127.0.0.1/19900'
+}
+
+kill_store() {
+	kill -KILL $store
+	wait $store || true
 }
 
 start_cluster() {
@@ -15,6 +23,10 @@ start_cluster() {
 	master=$!
 	forebay worker >&2 &
 	worker=$!
+	await_worker
+}
+
+await_worker() {
 	until forebay admin report 2>/dev/null | grep -w live >/dev/null; do
 		kill -0 $master $worker
 	done
@@ -25,6 +37,25 @@ stop_cluster() {
 	wait $worker
 	kill $master
 	wait $master
+}
+
+start_up() {
+	env -u FOREBAY_CONFIG forebay up --dir /srv/up >up.out &
+	up=$!
+	until grep -qs Ctrl-C up.out; do
+		kill -0 $up
+	done
+}
+
+# start_mount starts a standalone mount that uploads in the background.
+start_mount() {
+	mkdir -p mnt
+	env -u FOREBAY_CONFIG FOREBAY_CLIENT_WRITETYPE=ASYNC_THROUGH forebay mount s3://standalone mnt \
+		"${store_options[@]}" --sync never --cache-dir /srv/cache --cache-size 64MiB --restart=false >&2 &
+	mount=$!
+	until mountpoint -q mnt; do
+		kill -0 $mount
+	done
 }
 
 # content N prints N bytes that compress well, but differ from page to page.

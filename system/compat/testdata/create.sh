@@ -29,17 +29,36 @@ public auth public ls
 END
 
 forebay auth init ca
-forebay auth cert master/m1
-mv certs/master/m1/secrets.key .
-rm -r ca certs
+forebay auth cert --expires 87000h master/m1 worker/w1 admin/ops
+cp certs/master/m1/secrets.key .
+date -d '87000 hours' +%s >certs/expiry
+
+# The store is down when the file is closed, so its upload stays queued.
+mkdir -p store/buckets/standalone
+start_store
+start_mount
+exec 3>mnt/queued
+kill_store
+content 6000 >&3
+exec 3>&-
+await bash -c '! grep -r . cache/*/staging' # The kernel releases the file after close has returned.
+kill -KILL $mount
+wait $mount || true
+umount mnt
+
+start_up
+content 8000 | forebay fs put -w MUST_CACHE - /cached
+kill $up
+wait $up
+grep -o 'TOKEN=.*' up.out >up.token
+rm up.out
 
 mkdir -p store/buckets/bucket/imported/{a,b}
 touch store/buckets/bucket/imported/{a,b}/{1,2,3}
 start_store
 start_cluster
 
-forebay fs mount /s3 s3://bucket --sync never -O endpoint=http://127.0.0.1:19900 \
-	-O access_key=forebay-lab -O secret_key=forebay-lab-secret
+forebay fs mount /s3 s3://bucket --sync never "${store_options[@]}"
 forebay job watch "$(forebay job submit load --metadata-only /s3)"
 forebay fs mkdir /s3/data /s3/archive /scratch
 
@@ -65,7 +84,7 @@ forebay fs quota set --inodes 100 --bytes 1GiB /s3/data
 forebay fs share set --guaranteed 30% /s3/data
 forebay policy add models /s3/models --pin
 forebay auth token create ann --groups research >token
-forebay auth key create ann --read-only --path /s3/data
+forebay auth key create ann --read-only --path /s3/data >key
 forebay auth public add /s3/imported
 
 # What follows the checkpoint is only in the journal's entries.
@@ -76,6 +95,9 @@ forebay fs mv /s3/late/new /s3/late/renamed
 
 describe saved
 forebay admin backup /srv/backup
+
+kill_store
+content 3000 | forebay fs put -w ASYNC_THROUGH - /s3/queued
 kill $worker
 wait $worker
 kill -KILL $master
