@@ -79,9 +79,12 @@ func (l *Link) HoldDevice(device *os.File) error { return l.HoldBackingFile(devi
 // DropDevice makes the supervisor close the kernel connection, so the next daemon mounts afresh.
 func (l *Link) DropDevice() { l.DropBackingFile(deviceKey) }
 
-// Ended reports that the mount was unmounted, or can never be served again. However the daemon then
-// exits, the supervisor does not restart it, and exits with the same code.
-func (l *Link) Ended() { _ = l.send(endedKey, nil) }
+// DisableRestart tells the supervisor to exit with the daemon's exit code instead of restarting it.
+func (l *Link) DisableRestart() { _ = l.send(noRestartKey, nil) }
+
+// ReportStartFailure tells the supervisor that the daemon could not mount, so a stale mount at its
+// mount point is an earlier one.
+func (l *Link) ReportStartFailure() { _ = l.send(startFailedKey, nil) }
 
 // HoldBackingFile passes a backing file to the supervisor. The descriptor survives a crash as soon
 // as this returns.

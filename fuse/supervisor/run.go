@@ -48,8 +48,8 @@ type ExitError int
 
 func (e ExitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 
-// Run runs the daemon and restarts it whenever it dies, until it exits cleanly. When ctx ends, the
-// daemon gets one SIGTERM and decides when to exit.
+// Run runs the daemon and restarts it whenever it dies, until it exits cleanly or has called
+// Link.DisableRestart. When ctx ends, the daemon gets one SIGTERM and decides when to exit.
 //
 // If the first daemon fails before mounting, Run returns its error. Later failures are retried,
 // because the cluster may be down. A mount that cannot be resumed is left in place, returning
@@ -67,7 +67,10 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 		start := time.Now()
 		err := s.runOnce(ctx, d)
 		stuck := errors.Is(err, ErrStuck)
-		if err == nil || s.ended || (deaths == 0 && !s.CanResume() && !stuck && !mountpoint.IsStale(d.MountPoint)) {
+		if err == nil || s.noRestart {
+			return err
+		}
+		if deaths == 0 && !s.CanResume() && !stuck && (s.startFailed || !mountpoint.IsStale(d.MountPoint)) {
 			return err
 		}
 

@@ -29,14 +29,15 @@ import (
 // environment variable keysVariable lists the keys in order.
 //
 // Each message from the daemon is one key. If a descriptor is attached, the supervisor keeps it
-// under that key. Otherwise the supervisor closes the key's file. endedKey has no file.
+// under that key. Otherwise the supervisor closes the key's file. Negative keys have no file.
 const (
-	keysVariable = "_FOREBAY_SUPERVISOR_KEYS"
-	firstFD      = 3
-	deviceKey    = 0  // the key of /dev/fuse; all other keys are the IDs of passthrough backing files
-	endedKey     = -1 // reports that the mount has ended, so the daemon must not be restarted
-	keyBytes     = 4
-	memoryBytes  = 1 << 30 // the size of the shared memory, whose pages are allocated only when used
+	keysVariable   = "_FOREBAY_SUPERVISOR_KEYS"
+	firstFD        = 3
+	deviceKey      = 0  // the key of /dev/fuse; all other keys are the IDs of passthrough backing files
+	noRestartKey   = -1 // see Link.DisableRestart
+	startFailedKey = -2 // see Link.ReportStartFailure
+	keyBytes       = 4
+	memoryBytes    = 1 << 30 // the size of the shared memory, whose pages are allocated only when used
 )
 
 // Supervisor holds the files that must outlive a daemon. The zero value is ready to use. It is not
@@ -45,7 +46,9 @@ type Supervisor struct {
 	memory     *os.File
 	held       map[int32]*os.File
 	incomplete bool // a descriptor that the daemon sent was not received, so the mount cannot be resumed
-	ended      bool // the daemon has sent endedKey; Reset does not clear this
+
+	// These record that a daemon has sent their keys. Reset does not clear them.
+	noRestart, startFailed bool
 }
 
 // CanResume reports whether the next daemon will resume an existing mount.
@@ -58,7 +61,7 @@ func (s *Supervisor) Reset() {
 		_ = file.Close()
 	}
 	_ = s.memory.Close()
-	*s = Supervisor{ended: s.ended}
+	*s = Supervisor{startFailed: s.startFailed, noRestart: s.noRestart}
 }
 
 // Start starts a daemon. The caller must call wait, which is like cmd.Wait but can also return
@@ -142,7 +145,8 @@ func (s *Supervisor) receive(socket int) {
 		}
 
 		key := int32(binary.NativeEndian.Uint32(message))
-		s.ended = s.ended || key == endedKey
+		s.noRestart = s.noRestart || key == noRestartKey
+		s.startFailed = s.startFailed || key == startFailedKey
 		_ = s.held[key].Close()
 		delete(s.held, key)
 

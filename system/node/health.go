@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"os"
 	"time"
 
@@ -24,6 +25,14 @@ const diskProbeInterval = 5 * time.Second
 func diskHealth(h host.Host, c *config.Master, store inodestore.Store) func() error {
 	probed := h.Now()
 	return func() error {
+		var fault error
+		if reporter, ok := store.(inodestore.FaultReporter); ok {
+			fault = reporter.Fault()
+		}
+		if errors.Is(fault, disk.ErrLockLost) {
+			return fault
+		}
+
 		probe := h.Now().Sub(probed).Abs() >= diskProbeInterval
 		if probe {
 			probed = h.Now()
@@ -39,11 +48,7 @@ func diskHealth(h host.Host, c *config.Master, store inodestore.Store) func() er
 					"continues by itself")
 			}
 		}
-
-		if reporter, ok := store.(inodestore.FaultReporter); ok {
-			return reporter.Fault()
-		}
-		return nil
+		return fault
 	}
 }
 

@@ -39,16 +39,16 @@ type UpConfig struct {
 // Ports and limits of an embedded cluster. Ports other than DefaultPort are offsets from the first
 // port.
 const (
-	DefaultPort     = 19998
-	portsPerMaster  = 2  // one port for RPCs and one for the journal
-	gatewayPort     = 10 // S3, followed by REST and WebHDFS, and by the metrics
-	workerPort      = 20
-	httpMasterPort  = 40
-	httpWorkerPort  = 60
-	maxUpWorkers    = 20
-	upReadyTimeout  = 60 * time.Second
-	upReadyInterval = 20 * time.Millisecond
-	failureInterval = 500 * time.Millisecond
+	DefaultPort         = 19998
+	portsPerMaster      = 2  // one port for RPCs and one for the journal
+	gatewayPort         = 10 // S3, followed by REST and WebHDFS, and by the metrics
+	workerPort          = 20
+	httpMasterPort      = 40
+	httpWorkerPort      = 60
+	maxUpWorkers        = 20
+	upReadyTimeout      = 60 * time.Second
+	upReadyInterval     = 20 * time.Millisecond
+	failurePollInterval = 500 * time.Millisecond
 )
 
 // layout is the shape of an embedded cluster. It is saved as cluster.json for the next start.
@@ -386,7 +386,7 @@ func (c *Cluster) Ready(ctx context.Context) error {
 // Wait returns nil when ctx ends. If a majority of the masters stops for good before that, as when
 // their directories are deleted, it returns the error of one of them.
 func (c *Cluster) Wait(ctx context.Context) error {
-	for c.h.Sleep(ctx, failureInterval) == nil {
+	for c.h.Sleep(ctx, failurePollInterval) == nil {
 		var failures []error
 		for _, m := range c.masters {
 			if err := m.master.Healthy(); err != nil {

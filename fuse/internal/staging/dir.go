@@ -49,13 +49,13 @@ type Dir struct {
 	used   atomic.Int64 // the bytes that are reserved
 	unsent unsentFiles
 
-	allowCleanup func() // undoes disk.KeepFromCleanup; nil on a simulated disk
-
 	mu        sync.Mutex
 	spare     []*file
 	closed    bool
 	unclaimed map[uint64]*file // the crashed daemon's files that have not been reopened yet, by ID
 	lastID    uint64
+
+	allowCleanup func() // undoes disk.KeepFromCleanup
 }
 
 // file is a staging file.
@@ -109,8 +109,9 @@ func Prepare(path string) (string, error) {
 // New returns the staging directory at path on h's disk, which must exist. state may be nil.
 func New(h host.Host, path string, limitBytes int64, state *recovery.State) *Dir {
 	d := &Dir{Path: path, Limit: limitBytes, host: h, disk: disk.Of(h), state: state, lastID: state.Sequence()}
+	d.allowCleanup = func() {}
 	if d.disk == disk.Real {
-		d.allowCleanup = disk.KeepFromCleanup(path)
+		d.keepFromCleanup()
 	}
 
 	d.recountUnsent()
@@ -152,13 +153,11 @@ func (d *Dir) Close() {
 	d.mu.Lock()
 	spare := d.spare
 	d.spare, d.closed = nil, true
+	d.allowCleanup()
 	d.mu.Unlock()
 
 	for _, f := range spare {
 		d.remove(f)
-	}
-	if d.allowCleanup != nil {
-		d.allowCleanup()
 	}
 }
 
@@ -173,7 +172,7 @@ func (d *Dir) create() (*file, error) {
 		d.remove(f)
 	}
 
-	if err := d.recreate(); err != nil {
+	if err := d.ensureDir(); err != nil {
 		return nil, d.createError(err)
 	}
 
@@ -188,17 +187,30 @@ func (d *Dir) create() (*file, error) {
 	return f, nil
 }
 
-// recreate creates the directory again if it was deleted, and refuses one that another user has put
+// ensureDir creates the directory again if it was deleted, and refuses one that another user has put
 // in its place. It creates no parents, whose absence may mean that a disk was unmounted.
-func (d *Dir) recreate() error {
+func (d *Dir) ensureDir() error {
 	if d.disk != disk.Real {
 		return nil
 	}
 
-	if err := os.Mkdir(d.Path, 0o700); err != nil && !errors.Is(err, os.ErrExist) {
+	if err := os.Mkdir(d.Path, 0o700); err == nil {
+		d.keepFromCleanup()
+	} else if !errors.Is(err, os.ErrExist) {
 		return err
 	}
 	return trust.CheckDir(d.Path)
+}
+
+// keepFromCleanup protects the directory that is now at d.Path, until Close.
+func (d *Dir) keepFromCleanup() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	d.allowCleanup()
+	if !d.closed {
+		d.allowCleanup = disk.KeepFromCleanup(d.Path)
+	}
 }
 
 func (d *Dir) createError(err error) error {

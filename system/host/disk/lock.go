@@ -95,7 +95,12 @@ func (l *Lock) Close() error {
 }
 
 // FS returns a file system whose operations on paths fail if Check does.
-func (l *Lock) FS() vfs.FS { return lockedFS{l.files, l} }
+func (l *Lock) FS() vfs.FS {
+	if _, real := l.files.(diskFS); real {
+		return lockedFS{pinningFS{l.files, l.Check}, l}
+	}
+	return lockedFS{l.files, l}
+}
 
 // CheckExists returns an error if files is the FS of a Lock on a real disk, and either that lock is
 // lost or nothing is at path. It suits a file that is often synced: after a Stat, Linux gives the

@@ -97,3 +97,30 @@ func TestLockKeepsFromCleanup(t *testing.T) {
 	}
 	must(t, lock.Close(), try())
 }
+
+// TestReplacedAfterCheck replaces the directory between the check and the operation, as can happen
+// to a suspended process.
+func TestReplacedAfterCheck(t *testing.T) {
+	for op, do := range map[string]func(fs pinningFS, a, b string) error{
+		"Remove":        func(fs pinningFS, a, _ string) error { return fs.Remove(a) },
+		"RemoveAll":     func(fs pinningFS, a, _ string) error { return fs.RemoveAll(a) },
+		"Rename":        pinningFS.Rename,
+		"Create":        func(fs pinningFS, a, _ string) error { return errorOf(fs.Create(a, "")) },
+		"ReuseForWrite": func(fs pinningFS, a, b string) error { return errorOf(fs.ReuseForWrite(a, b, "")) },
+	} {
+		dir := filepath.Join(t.TempDir(), "state")
+		a := filepath.Join(dir, "a")
+		b := filepath.Join(dir, "b")
+		fill := func(text []byte) error {
+			return errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(a, text, 0o600), os.WriteFile(b, text, 0o600))
+		}
+		replace := func() error { return errors.Join(os.Rename(dir, dir+".old"), fill([]byte("theirs"))) }
+
+		must(t, fill([]byte("ours")), do(pinningFS{Real, replace}, a, b))
+		for _, path := range []string{a, b} {
+			if text, err := os.ReadFile(path); string(text) != "theirs" {
+				t.Errorf("after %s, %s has %q: %v", op, path, text, err)
+			}
+		}
+	}
+}

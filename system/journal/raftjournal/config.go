@@ -37,6 +37,7 @@ type Config struct {
 	ForceBootstrap bool
 	// Health, if not nil, returns why this member should not lead, such as a full disk. It is
 	// called about twice a second. If it blocks, the disk counts as stalled.
+	// An error that wraps disk.ErrLockLost stops the member.
 	Health func() error
 	// Authenticator, if not nil, authenticates the other members before any message is read.
 	Authenticator Authenticator

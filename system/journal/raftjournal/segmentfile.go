@@ -20,7 +20,7 @@ var zeros = sync.OnceValue(func() []byte { return make([]byte, zeroAheadBytes) }
 // as raft-wal requires. It is used by one goroutine at a time.
 //
 // Writes to a deleted file succeed, so it checks before each write that the file still exists, and
-// that the journal still has its lock.
+// that the journal still has its lock. A deletion during a write is like one right after it.
 //
 // It zero-fills only past the written data and within the file's size. That range already reads as
 // zeros, so a partial or failed fill is invisible.

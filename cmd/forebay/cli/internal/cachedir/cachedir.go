@@ -39,6 +39,8 @@ const (
 	stateDir   = "state"
 	mixedFile  = "mixed-credentials" // in stateDir
 	removedDir = "removed"           // holds the state while it is being removed
+	// workerIDFile identifies a cache whose lock and record were deleted. It may have pending files.
+	workerIDFile = stateDir + "/worker/worker.id"
 
 	// maxIdle is how long a cache is kept after its last use.
 	maxIdle = 30 * 24 * time.Hour
@@ -329,7 +331,7 @@ func list(root string) (dirs []*Dir) {
 // isCache reports whether d has one of the files that a FUSE mount creates. Otherwise it is another
 // program's.
 func (d *Dir) isCache() bool {
-	return d.mayHave(lockFile) || d.mayHave(recordFile) || d.mayHave(filepath.Join(stateDir, "worker", "worker.id"))
+	return d.mayHave(lockFile) || d.mayHave(recordFile) || d.mayHave(workerIDFile)
 }
 
 func (d *Dir) mayHave(name string) bool {

@@ -293,13 +293,14 @@ type daemon struct {
 var startBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: .5}
 
 // retryWhileDown calls try, and repeats it for d.wait while it fails because a server is down.
+// It reports any other failure to the supervisor.
 func (d *daemon) retryWhileDown(ctx context.Context, try func() error) error {
 	deadline := d.h.Now().Add(d.wait)
 	for attempt := 1; ; attempt++ {
 		err := try()
 		down := dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded)
-		if err != nil && !down && !d.options.Supervisor.Resuming() {
-			d.options.Supervisor.Ended() // Over a stale mount, the supervisor would try forever.
+		if err != nil && !down {
+			d.options.Supervisor.ReportStartFailure()
 		}
 		if !down || !d.h.Now().Before(deadline) {
 			return err
@@ -431,7 +432,7 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 
 	err = watcher.Wait(context.Background())
 	if err != nil {
-		o.Supervisor.Ended() // Another daemon would have no servers either.
+		o.Supervisor.DisableRestart() // Another daemon would have no servers either.
 	}
 	return err
 }

@@ -217,7 +217,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 		return err
 	}
 
-	o.Supervisor.Ended()
+	o.Supervisor.DisableRestart()
 	err = store.Persist(context.WithoutCancel(ctx), func(files int) {
 		fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI)
 	})

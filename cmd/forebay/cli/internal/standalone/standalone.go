@@ -253,7 +253,8 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		err = s.startEmpty(ctx)
 	}
 	if err != nil {
-		return err
+		record.Persisted = nonePending // Nothing was written.
+		return errors.Join(err, s.Dir.Save())
 	}
 
 	if s.snapshot != nil {
@@ -294,11 +295,11 @@ func (s *Store) discard(ctx context.Context) error {
 // SetLocalCheck makes the doctor report the problems that check returns.
 func (s *Store) SetLocalCheck(check func() []string) { s.cluster.SetLocalCheck(check) }
 
-// Wait returns nil when ctx ends, or Corrupted if the master stops for good before that. It may run
+// Wait returns nil when ctx ends, or an error if the master stops for good before that. It may run
 // concurrently with all methods but Close.
 func (s *Store) Wait(ctx context.Context) error {
-	if s.cluster.Wait(ctx) == nil {
-		return nil
+	if err := s.cluster.Wait(ctx); !dfs.IsKind(err, dfs.Corrupted) { // The master has logged it.
+		return err
 	}
 	return dfs.Errorf(dfs.Corrupted, "serve", s.cfg.MountPoint, "its cache %s was deleted or damaged while in use: "+
 		"stop the programs that write to the mount, and mount the store again", s.Dir.Path)
@@ -319,7 +320,8 @@ func (s *Store) startServers(ctx context.Context) (err error) {
 		s.cfg.Log.Debug("cannot open the cache", "error", err) // Its advice is for clusters.
 		return dfs.Errorf(dfs.Corrupted, "use the cache", s.Dir.StateDir(), "it is damaged or was partly deleted, "+
 			"and its last run may have left files that are not in the store (new empty ones, or those written with "+
-			"ASYNC_THROUGH): move that directory away to mount without them")
+			"ASYNC_THROUGH): move that directory away to mount without them, or set FOREBAY_LOG_LEVEL=debug to see "+
+			"the damage")
 	} else if err != nil {
 		return err
 	}
