@@ -128,7 +128,10 @@ func (f fileSystem) linkTree(from, to string) error {
 }
 
 // segmentFS adapts the host's file system to raft-wal.
-type segmentFS struct{ fs fileSystem }
+type segmentFS struct {
+	fs   fileSystem
+	meta *metaFile
+}
 
 var _ types.VFS = segmentFS{}
 
@@ -158,7 +161,7 @@ func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, er
 		return nil, errors.Join(err, f.Close(), s.fs.Remove(path))
 	}
 
-	made, err := newSegmentFile(f, s.fs, path)
+	made, err := s.newFile(f, path)
 	if err != nil { // Remove the file so that the name can be reused.
 		return nil, errors.Join(err, s.fs.Remove(path))
 	}
@@ -189,5 +192,5 @@ func (s segmentFS) OpenWriter(dir, name string) (types.WritableFile, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newSegmentFile(f, s.fs, path)
+	return s.newFile(f, path)
 }

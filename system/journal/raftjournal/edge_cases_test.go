@@ -199,12 +199,12 @@ func TestMetaFileIsFull(t *testing.T) {
 func TestSegmentFS(t *testing.T) {
 	var broken atomic.Bool
 	memory := vfs.NewMem()
-	seg := segmentFS{fileSystem{errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
+	seg := newSegmentFS(t, errorfs.Wrap(memory, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if broken.Load() && op.Kind == errorfs.OpOpenDir {
 			return syscall.EIO
 		}
 		return nil
-	}))}}
+	})))
 
 	if err := memory.MkdirAll("/log", 0o755); err != nil {
 		t.Fatal(err)

@@ -96,7 +96,7 @@ func (s *logStore) open(keep uint64) error {
 
 	w, err := wal.Open(s.dir, wal.WithMetaStore(sharedMeta{s.meta}), wal.WithLogger(s.logger),
 		wal.WithSegmentSize(s.segmentBytes),
-		wal.WithSegmentFiler(segment.NewFiler(s.dir, segmentFS{s.fs})))
+		wal.WithSegmentFiler(segment.NewFiler(s.dir, segmentFS{s.fs, s.meta})))
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // metaFile stores raft-wal's segment list and Raft's term and vote in one file with two slots,
@@ -45,6 +46,9 @@ type metaFile struct {
 type metaState struct {
 	Log    types.PersistentState
 	Stable map[string][]byte
+	// LastSynced names the segment file that was synced last. A segment is listed before its file
+	// is created, so only this tells a deleted file from one that never existed.
+	LastSynced string
 }
 
 const (
@@ -178,6 +182,9 @@ func (m *metaFile) write(state metaState) error {
 	if m.file == nil {
 		return os.ErrClosed
 	}
+	if err := disk.CheckExists(m.fs.FS, m.path); err != nil {
+		return err
+	}
 
 	slot, err := makeSlot(state, m.sequence+1)
 	if err != nil {
@@ -200,7 +207,29 @@ func (m *metaFile) write(state metaState) error {
 func (m *metaFile) CommitState(log types.PersistentState) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.write(metaState{Log: log, Stable: m.state.Stable})
+
+	state := m.state
+	state.Log = log
+	return m.write(state)
+}
+
+// setLastSynced saves metaState.LastSynced. The file's directory entry must be durable.
+func (m *metaFile) setLastSynced(name string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.state.LastSynced == name {
+		return nil
+	}
+
+	state := m.state
+	state.LastSynced = name
+	return m.write(state)
+}
+
+func (m *metaFile) lastSynced() string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state.LastSynced
 }
 
 // blank reports whether no stable key has ever been set.
@@ -226,7 +255,10 @@ func (m *metaFile) SetStable(key, value []byte) error {
 		stable = make(map[string][]byte)
 	}
 	stable[string(key)] = append([]byte{}, value...)
-	return m.write(metaState{Log: m.state.Log, Stable: stable})
+
+	state := m.state
+	state.Stable = stable
+	return m.write(state)
 }
 
 // Close implements types.MetaStore.

@@ -27,24 +27,25 @@ var zeros = sync.OnceValue(func() []byte { return make([]byte, zeroAheadBytes) }
 type segmentFile struct {
 	vfs.File
 	fs   fileSystem
+	meta *metaFile
 	path string
 	size int64
 
 	end    int64 // end of the written data
 	zeroed int64 // end of the zero-filled range
 
-	once   sync.Once
-	dirErr error
+	once    sync.Once
+	nameErr error
 }
 
-// newSegmentFile takes ownership of f, even on error.
-func newSegmentFile(f vfs.File, fs fileSystem, path string) (*segmentFile, error) {
+// newFile takes ownership of f, even on error.
+func (s segmentFS) newFile(f vfs.File, path string) (*segmentFile, error) {
 	info, err := f.Stat()
 	if err != nil {
 		_ = f.Close()
 		return nil, err
 	}
-	return &segmentFile{File: f, fs: fs, path: path, size: info.Size()}, nil
+	return &segmentFile{File: f, fs: s.fs, meta: s.meta, path: path, size: info.Size()}, nil
 }
 
 // WriteAt implements types.WritableFile.
@@ -80,6 +81,14 @@ func (f *segmentFile) Sync() error {
 	}
 	// The error is sticky: the file may vanish in a crash, so no append to it may be acknowledged.
 	// Repairing the log creates a new segmentFile, which retries.
-	f.once.Do(func() { f.dirErr = f.fs.syncDir(f.fs.PathDir(f.path)) })
-	return f.dirErr
+	f.once.Do(func() { f.nameErr = f.syncName() })
+	return f.nameErr
+}
+
+// syncName makes the file's directory entry durable, and then records that it must exist.
+func (f *segmentFile) syncName() error {
+	if err := f.fs.syncDir(f.fs.PathDir(f.path)); err != nil {
+		return err
+	}
+	return f.meta.setLastSynced(f.fs.PathBase(f.path))
 }

@@ -16,7 +16,7 @@ import (
 func TestZeroAhead(t *testing.T) {
 	const size = 3 * zeroAheadBytes
 	rng := rand.New(rand.NewPCG(1, 2))
-	seg := segmentFS{fileSystem{vfs.NewMem()}}
+	seg := newSegmentFS(t, vfs.NewMem())
 
 	open := func(w types.WritableFile, err error) *segmentFile {
 		t.Helper()
@@ -101,7 +101,7 @@ func (f *countedFile) WriteAt(p []byte, off int64) (int, error) {
 func TestZeroAheadIsRare(t *testing.T) {
 	for _, refuse := range []bool{false, true} {
 		const size = 4 * zeroAheadBytes
-		w, err := segmentFS{fileSystem{vfs.NewMem()}}.Create("", "s", size)
+		w, err := newSegmentFS(t, vfs.NewMem()).Create("", "s", size)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -124,4 +124,14 @@ func TestZeroAheadIsRare(t *testing.T) {
 			t.Errorf("refuse %v: zeros were written %d times, want about 4", refuse, counted.zeros)
 		}
 	}
+}
+
+// newSegmentFS returns a segmentFS on fs, whose meta file is elsewhere.
+func newSegmentFS(t *testing.T, fs vfs.FS) segmentFS {
+	t.Helper()
+	meta := &metaFile{fs: fileSystem{vfs.NewMem()}}
+	if _, err := meta.Load("/"); err != nil {
+		t.Fatal(err)
+	}
+	return segmentFS{fileSystem{fs}, meta}
 }

@@ -3,14 +3,18 @@ package raftjournal
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
 	"github.com/hashicorp/raft-wal/types"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
 
@@ -226,6 +230,34 @@ func TestLogCacheBound(t *testing.T) {
 	c.invalidate(1990, 2000)
 	if c.get(2000, &l) {
 		t.Fatal("a removed entry is there")
+	}
+}
+
+// TestLastSegmentLost checks that a log does not open without its newest entries.
+func TestLastSegmentLost(t *testing.T) {
+	empty := func(path string) error { return os.Truncate(path, 0) }
+	for name, lose := range map[string]func(string) error{"deleted": os.Remove, "emptied": empty} {
+		dir := t.TempDir()
+		open := func() (*logStore, error) {
+			return openLog(host.NewReal(), fileSystem{vfs.Default}, dir, 1<<20, raftLogger(testLogger()))
+		}
+
+		s, err := open()
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		segments, _ := filepath.Glob(dir + "/*.wal")
+		entry := &raft.Log{Index: 1, Type: raft.LogNoop}
+		if err := errors.Join(s.StoreLog(entry), s.close(), lose(segments[0])); err != nil {
+			t.Fatal(err)
+		}
+
+		for range 2 { // The first attempt must not replace the segment.
+			if _, err := open(); !dfs.IsKind(err, dfs.Corrupted) {
+				t.Errorf("%s: got %v, want Corrupted", name, err)
+			}
+		}
 	}
 }
 

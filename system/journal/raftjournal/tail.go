@@ -6,12 +6,15 @@ import (
 	"hash/crc32"
 	"io"
 	"math"
+	"os"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	wal "github.com/hashicorp/raft-wal"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // raft-wal seals a segment by writing an index frame in the batch that fills it. Another goroutine
@@ -58,7 +61,18 @@ func (s *logStore) repairTail(keep uint64) error {
 	// Earlier segments were recorded as sealed only after their last sync.
 	tail := state.Segments[len(state.Segments)-1]
 	path := s.fs.PathJoin(s.dir, segment.FileName(tail))
-	if !tail.SealTime.IsZero() || !s.fs.exists(path) { // raft-wal creates a listed segment that is missing.
+	if !tail.SealTime.IsZero() {
+		return nil
+	}
+
+	info, err := s.fs.Stat(path)
+	missing := errors.Is(err, os.ErrNotExist)
+	switch {
+	case err != nil && !missing:
+		return err
+	case (missing || info.Size() == 0) && s.meta.lastSynced() == segment.FileName(tail):
+		return dfs.Errorf(dfs.Corrupted, "read log", path, "its last segment was deleted or emptied")
+	case missing: // raft-wal creates it.
 		return nil
 	}
 
