@@ -270,6 +270,26 @@ func TestMasterRolledBack(t *testing.T) {
 	s.wantContent(s.client(), "/a", "newer")
 }
 
+// TestPositionSavedWithinTerm checks that a worker saves the masters' progress without a clean stop
+// or a new leader, so that it detects a rollback after a crash too.
+func TestPositionSavedWithinTerm(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, 1)
+	m := s.master(0)
+	s.worker(0)
+	s.awaitWorkers(m, 1)
+
+	saved := func() string {
+		text, err := os.ReadFile(s.path("w1/cluster.seen"))
+		s.must(err)
+		return string(text)
+	}
+
+	before := saved()
+	s.write(s.client(), "/a", "newer")
+	workertest.WaitFor(t, "a later position", func() bool { return saved() != before })
+}
+
 // TestWorkerDirectories checks that two workers cannot share a worker ID or a tier directory.
 func TestWorkerDirectories(t *testing.T) {
 	s := newSite(t, 1)

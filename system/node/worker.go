@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net"
 	"path/filepath"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
@@ -25,6 +26,9 @@ import (
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/tier"
 )
+
+// positionInterval is worker.Config.PositionInterval. ext4 commits its journal as often anyway.
+const positionInterval = 5 * time.Second
 
 // Worker is a running worker process: the gRPC and HTTP servers, the worker itself, a job executor,
 // and a client for reading from other workers. Its methods are safe for concurrent use.
@@ -125,6 +129,7 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},
 		Diagnostics: w.monitor.diagnostics, Machine: cfg.Locality.Machine, Zone: cfg.Locality.Zone,
+		PositionInterval: positionInterval,
 	})
 
 	makeAbsolute(settings.Tiers)

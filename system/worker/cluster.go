@@ -79,11 +79,15 @@ func (w *Worker) loadCluster() error {
 	}
 
 	w.cluster.Store(&cluster)
-	if readRecord(w.lock.FS(), w.c.Dir, positionFile, &w.lastPosition) != nil {
+
+	var position historyPosition
+	if readRecord(w.lock.FS(), w.c.Dir, positionFile, &position) != nil {
 		// The position only helps the leader detect a diverged journal, so the worker can start
 		// without it.
-		w.lastPosition = historyPosition{}
+		position = historyPosition{}
 	}
+
+	w.lastPosition.Store(&position)
 	return nil
 }
 
@@ -120,7 +124,7 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	defer cancel()
 
 	request := &proto.IdentifyRequest{Worker: w.info(), Cluster: rpc.ClusterToProto(w.Cluster())}
-	if s := w.lastPosition; s.Number > 0 && s.Cluster == w.Cluster() {
+	if s := w.lastPosition.Load(); s.Number > 0 && s.Cluster == w.Cluster() {
 		request.Seen = &proto.HistoryPosition{Number: s.Number, Epoch: s.Epoch, Sequence: s.Sequence}
 	}
 
@@ -177,21 +181,37 @@ func (w *Worker) join(leader *proto.IdentifyResponse) error {
 	return nil
 }
 
-// recordPosition stores a journal position reported by a leader. The position is written to disk
-// once per leader term and when the worker stops. Only the report loop may call it.
+// recordPosition stores a journal position reported by a leader, and writes the first one of each
+// term to disk. Only the report loop may call it.
 func (w *Worker) recordPosition(p *proto.HistoryPosition) {
-	old := w.lastPosition
+	old := w.lastPosition.Load()
 	if p == nil || (old.Cluster == w.Cluster() && p.Number < old.Number) {
 		return
 	}
-	w.lastPosition = historyPosition{w.Cluster(), p.Number, p.Epoch, p.Sequence}
-	if old.Cluster != w.lastPosition.Cluster || old.Number != p.Number {
+
+	w.lastPosition.Store(&historyPosition{w.Cluster(), p.Number, p.Epoch, p.Sequence})
+	if old.Cluster != w.Cluster() || old.Number != p.Number {
 		w.savePosition()
 	}
 }
 
+// positionLoop writes the position to disk when it has changed. After a crash, the worker then
+// still detects masters that were rolled back within their last term.
+func (w *Worker) positionLoop() {
+	var previous historyPosition
+	for w.h.Sleep(w.ctx, w.c.PositionInterval) == nil {
+		if current := *w.lastPosition.Load(); current != previous && w.lock.Check() == nil {
+			w.savePosition()
+			previous = current
+		}
+	}
+}
+
 func (w *Worker) savePosition() {
-	if err := writeRecord(w.lock.FS(), w.c.Dir, positionFile, w.lastPosition); err != nil {
+	w.savingPosition.Lock()
+	defer w.savingPosition.Unlock()
+
+	if err := writeRecord(w.lock.FS(), w.c.Dir, positionFile, w.lastPosition.Load()); err != nil {
 		w.log.Warn("cannot record the masters' position", "directory", w.c.Dir, "error", err)
 	}
 }

@@ -32,6 +32,7 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -65,6 +66,9 @@ type Config struct {
 	Masters []string      // addresses, in any order
 	// Machine and Zone say where the worker runs. The defaults are those of Host.Locality.
 	Machine, Zone string
+	// PositionInterval is how often the masters' journal position is saved while it changes. If it is
+	// zero, as it must be on a simulated host, that happens only for a new leader and in Stop.
+	PositionInterval time.Duration
 	// Diagnostics, if not nil, implements the GetDiagnostics RPC.
 	Diagnostics func(*proto.GetDiagnosticsRequest) *proto.Diagnostics
 	// OpenUFS opens a mount's under store. The worker closes it.
@@ -139,14 +143,15 @@ type Worker struct {
 	lock    *disk.Lock // on c.Dir
 	started time.Time
 
-	cluster      atomic.Pointer[dfs.Cluster]        // never nil
-	rejection    atomic.Pointer[rejection]          // nil unless the leader rejected the last registration
-	filter       atomic.Pointer[proto.ReportFilter] // nil before the first registration
-	draining     atomic.Bool
-	probed       atomic.Pointer[[]string] // what the last probeHealth found; see Problems
-	lastPosition historyPosition          // owned by the report loop
-	tiers        []*ownedTier
-	probing      *host.Mutex // held by probeHealth
+	cluster        atomic.Pointer[dfs.Cluster]        // never nil
+	rejection      atomic.Pointer[rejection]          // nil unless the leader rejected the last registration
+	filter         atomic.Pointer[proto.ReportFilter] // nil before the first registration
+	draining       atomic.Bool
+	probed         atomic.Pointer[[]string]        // what the last probeHealth found; see Problems
+	lastPosition   atomic.Pointer[historyPosition] // set by the report loop
+	savingPosition sync.Mutex                      // only positionLoop contends for it
+	tiers          []*ownedTier
+	probing        *host.Mutex // held by probeHealth
 
 	store     *blockstore.Store
 	inventory Inventory // store, or a wrapper of it
@@ -292,6 +297,9 @@ func (w *Worker) Start() {
 		{"probe-tiers", w.probeLoop}, {"handover", w.handoverLoop}} {
 		_ = w.group.Go(w.ctx, loop.name, func() error { loop.run(); return nil })
 	}
+	if w.c.PositionInterval > 0 {
+		_ = w.group.Go(w.ctx, "save-position", func() error { w.positionLoop(); return nil })
+	}
 }
 
 // Drain makes the worker reject new writes, and waits until those in progress have ended or ctx
@@ -312,7 +320,7 @@ func (w *Worker) Stop(ctx context.Context) error {
 	}
 
 	err := w.group.Wait(ctx)
-	if err == nil && w.lastPosition.Number > 0 {
+	if err == nil && w.lastPosition.Load().Number > 0 {
 		w.savePosition()
 	}
 
