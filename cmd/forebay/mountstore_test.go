@@ -551,6 +551,14 @@ func TestMountStoreCacheDeletedInUse(t *testing.T) {
 
 	m.fails("touch mnt/g", "not connected")
 	m.fails("ls .cache")
+
+	// A daemon that dies before it has noticed must not be resumed with an empty namespace.
+	p = m.start(mount, "is mounted")
+	m.ok(fmt.Sprintf("kill -STOP %d; mv .cache/forebay/*/state/* trash; kill -KILL %[1]d", m.daemon()))
+	if p.wait() == 0 || !strings.Contains(p.output(), "its cache is gone") {
+		t.Errorf("the mount does not report its emptied cache:\n%s", p.output())
+	}
+
 	m.ok(mount+" --background; cat mnt/f; fusermount3 -u mnt", "new")
 }
 

@@ -261,9 +261,12 @@ func (f *File) setAside() {
 	}
 
 	path, err := d.copy.Preserve(f.BaseStatus().ID, saved)
-	f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally", "file", name, "at", path)
+	if path != "" {
+		f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally", "file", name,
+			"at", path)
+	}
 	if err != nil {
-		f.env.Log.Error("cannot rename or sync the preserved changes", "file", name, "error", err)
+		f.env.Log.Error("cannot durably preserve changes that did not reach the cluster", "file", name, "error", err)
 	}
 
 	f.update(func() {

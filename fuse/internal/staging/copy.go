@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math"
+	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -87,11 +88,43 @@ func (c *Copy) Release() {
 }
 
 // Preserve leaves the copy in the directory as unsent-INODE-NAME.RANDOM, so that an operator can
-// find it. It returns the file's path, even with an error. The copy must not be changed afterwards.
+// find it. It returns the file's path, even with an error, or "" if there is none. The copy must
+// not be changed afterwards.
 func (c *Copy) Preserve(inode dfs.InodeID, name string) (path string, err error) {
 	c.preserved.Store(true)
 	defer c.dir.Adjust(-c.StoredBytes())
-	return c.dir.preserve(c.file, inode, name)
+
+	if _, err := c.dir.disk.Stat(c.file.path); !errors.Is(err, os.ErrNotExist) {
+		return c.dir.preserve(c.file, inode, name)
+	}
+
+	// Another program has deleted the file, so only its descriptor has the data.
+	c.dir.state.Drop(&c.file.slot)
+	rescued, err := c.dir.create()
+	if err != nil {
+		return "", err
+	}
+
+	if err := c.copyTo(rescued); err != nil {
+		c.dir.remove(rescued)
+		return "", err
+	}
+	defer rescued.Close()
+	return c.dir.preserve(rescued, inode, name)
+}
+
+// copyTo writes the stored bytes to the same offsets of an empty file.
+func (c *Copy) copyTo(to *file) error {
+	length, gaps := c.Layout()
+	var start int64
+	for _, gap := range append(slices.Clone(gaps), sparse.Gap{Start: length}) {
+		stored := io.NewSectionReader(c.file, start, gap.Start-start)
+		if _, err := io.Copy(io.NewOffsetWriter(to, start), stored); err != nil {
+			return err
+		}
+		start = gap.End
+	}
+	return to.Truncate(length)
 }
 
 // Layout returns the length and the gaps.

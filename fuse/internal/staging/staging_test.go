@@ -111,6 +111,27 @@ func TestPreserveFails(t *testing.T) {
 	}
 }
 
+// TestPreserveDeleted checks that a copy whose file was deleted is saved from its descriptor.
+func TestPreserveDeleted(t *testing.T) {
+	s := New(host.NewReal(), t.TempDir(), 1<<20, nil)
+	c, err := s.NewCopy(8)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Release()
+
+	c.gaps = c.gaps.Without(2, 4).Without(6, 8)
+	_, err = c.file.WriteAt([]byte("abcdefgh"), 0)
+	if err := errors.Join(err, os.RemoveAll(s.Path)); err != nil {
+		t.Fatal(err)
+	}
+
+	path, err := c.Preserve(1, "f")
+	if got, _ := os.ReadFile(path); err != nil || string(got) != "\x00\x00cd\x00\x00gh" {
+		t.Errorf("%q holds %q: %v", path, got, err)
+	}
+}
+
 // TestDeletedDirectory checks that the directory is recreated, but not its parent, and that one
 // which other users can change is refused.
 func TestDeletedDirectory(t *testing.T) {

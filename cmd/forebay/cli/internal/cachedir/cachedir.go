@@ -4,8 +4,8 @@
 //
 // A store's directories are named ROOT/NAME-HASH-NUMBER, one for each simultaneous FUSE mount. The
 // store's location determines HASH. NUMBER is random, because a process whose directory was deleted
-// can still save its record. A directory belongs to the process that holds the flock on its lock
-// file. ROOT has a lock file too, which is held briefly to choose or remove a directory.
+// may still stage files at its path. A directory belongs to the process that holds its cacheLock.
+// ROOT has a lock file too, which is held briefly to choose or remove a directory.
 package cachedir
 
 import (
@@ -86,10 +86,9 @@ type Dir struct {
 	Path   string
 	Record Record
 
-	lock         *os.File // nil unless this process has claimed the directory
-	allowCleanup func()   // undoes disk.KeepFromCleanup; set with lock
-	inUse        bool     // another process held the lock when the directory was listed
-	lastUsed     time.Time
+	lock     *cacheLock // nil unless this process has claimed the directory
+	inUse    bool       // another process held the lock when the directory was listed
+	lastUsed time.Time
 }
 
 // Request says for which FUSE mount Claim must find a directory.
@@ -210,12 +209,11 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	if err := disk.MakePrivateDir(disk.Real, d.Path); err != nil {
 		return nil, err
 	}
-	d.lock, err = tryLock(d.Path)
+	d.lock, err = tryLockCache(d.Path)
 	if d.lock == nil {
 		return nil, err
 	}
 
-	d.allowCleanup = disk.KeepFromCleanup(d.Path)
 	statedir.MarkTree(d.Path)
 	d.Record.Store = r.Store
 	d.Record.MountPoint = r.MountPoint
@@ -297,6 +295,55 @@ func tryLock(dir string) (*os.File, error) {
 	return nil, err
 }
 
+// cacheLock is the lock on a cache. The flock on its lock file also excludes other machines that
+// share it over NFS. The one on the directory holds even if that file is deleted, and keeps
+// systemd-tmpfiles out.
+type cacheLock struct{ file, dir *os.File }
+
+// tryLockCache returns nil if another process holds the lock.
+func tryLockCache(path string) (_ *cacheLock, err error) {
+	l := &cacheLock{}
+	l.file, err = tryLock(path)
+	if l.file == nil {
+		return nil, err
+	}
+
+	l.dir, err = os.Open(path)
+	if err != nil {
+		l.release()
+		return nil, err
+	}
+
+	// Other errors mean that the file system cannot lock directories.
+	if err := syscall.Flock(int(l.dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); errors.Is(err, syscall.EWOULDBLOCK) {
+		l.release()
+		return nil, nil
+	}
+	return l, nil
+}
+
+// check returns an error unless the locked directory is still at its path.
+func (l *cacheLock) check() error {
+	locked, err := l.dir.Stat()
+	if err != nil {
+		return err
+	}
+
+	found, err := os.Stat(l.dir.Name())
+	if err == nil && !os.SameFile(found, locked) {
+		return disk.ErrLockLost
+	}
+	return err
+}
+
+// release does nothing if l is nil.
+func (l *cacheLock) release() {
+	if l != nil {
+		_ = l.dir.Close()
+		_ = l.file.Close()
+	}
+}
+
 // list returns the caches in root. One whose record is missing or damaged gets the zero Record,
 // which makes the next FUSE mount upload its pending files and discard the rest.
 func list(root string) (dirs []*Dir) {
@@ -320,9 +367,9 @@ func list(root string) (dirs []*Dir) {
 			d.lastUsed = info.ModTime()
 		}
 
-		lock, _ := tryLock(d.Path)
+		lock, _ := tryLockCache(d.Path)
 		d.inUse = lock == nil
-		_ = lock.Close()
+		lock.release()
 		dirs = append(dirs, d)
 	}
 	return dirs
@@ -435,6 +482,10 @@ func (d *Dir) Save() error {
 }
 
 func (d *Dir) save() error {
+	if err := d.lock.check(); err != nil {
+		return err
+	}
+
 	text, err := json.MarshalIndent(d.Record, "", "  ")
 	if err != nil {
 		return err
@@ -453,16 +504,8 @@ func (d *Dir) save() error {
 	if err := os.Rename(file.Name(), path); err != nil {
 		return err
 	}
-
-	dir, err := os.Open(d.Path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return d.lock.dir.Sync()
 }
 
 // Release unlocks a directory that Claim returned.
-func (d *Dir) Release() {
-	d.allowCleanup()
-	_ = d.lock.Close()
-}
+func (d *Dir) Release() { d.lock.release() }

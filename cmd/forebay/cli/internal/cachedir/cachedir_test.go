@@ -1,6 +1,7 @@
 package cachedir
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -65,6 +66,26 @@ func TestDeletedCacheIsNotShared(t *testing.T) {
 
 	if d := claim(t, root, "s3://b", "/b", time.Now()); d.Path == running.Path {
 		t.Error("two FUSE mounts share a directory")
+	}
+}
+
+// TestRecordHasOneWriter checks that two FUSE mounts never write the same record, which says with
+// whose credentials the cache was filled.
+func TestRecordHasOneWriter(t *testing.T) {
+	root := t.TempDir()
+	running := claim(t, root, "s3://b", "/a", time.Now())
+	if err := os.Remove(filepath.Join(running.Path, lockFile)); err != nil {
+		t.Fatal(err)
+	}
+	if d := claim(t, root, "s3://b", "/b", time.Now()); d.Path == running.Path {
+		t.Error("without its lock file, a directory is shared")
+	}
+
+	if err := errors.Join(os.RemoveAll(running.Path), os.Mkdir(running.Path, 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if running.Save() == nil {
+		t.Error("the record was saved in another directory")
 	}
 }
 

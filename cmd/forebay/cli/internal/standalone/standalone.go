@@ -140,18 +140,22 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 // resume starts the servers as the crashed process had them. After an error, the caller must call
 // Close.
 func (s *Store) resume(ctx context.Context) error {
-	if !s.Dir.HasState() {
-		return dfs.Errorf(dfs.NotFound, "resume", s.cfg.MountPoint,
-			"its cache is gone: the FUSE mount must be recreated")
-	}
-
 	if s.Dir.Record.Public {
 		s.store.SetPublic()
 	}
 	if s.Dir.Record.PublicRepository {
 		s.snapshot.repository.SetPublic()
 	}
-	return s.startServers(ctx)
+	if err := s.startServers(ctx); err != nil {
+		return err
+	}
+
+	mounts, err := admin.For(s.client).Mounts(ctx)
+	if err == nil && len(mounts) == 0 { // The servers have formed a new cluster.
+		return dfs.Errorf(dfs.NotFound, "resume", s.cfg.MountPoint,
+			"its cache is gone: the FUSE mount must be recreated")
+	}
+	return err
 }
 
 // splitOptions separates the options of the under-store mount from those of the driver.
