@@ -273,7 +273,6 @@ func TestMasterRolledBack(t *testing.T) {
 // TestPositionSavedWithinTerm checks that a worker saves the masters' progress without a clean stop
 // or a new leader, so that it detects a rollback after a crash too.
 func TestPositionSavedWithinTerm(t *testing.T) {
-	t.Parallel()
 	s := newSite(t, 1)
 	m := s.master(0)
 	s.worker(0)

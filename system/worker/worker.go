@@ -66,8 +66,8 @@ type Config struct {
 	Masters []string      // addresses, in any order
 	// Machine and Zone say where the worker runs. The defaults are those of Host.Locality.
 	Machine, Zone string
-	// PositionInterval is how often the masters' journal position is saved while it changes. If it is
-	// zero, as it must be on a simulated host, that happens only for a new leader and in Stop.
+	// PositionInterval is how often the masters' journal position is saved while it changes. If it
+	// is zero, as it must be on a simulated host, that happens only for a new leader and in Stop.
 	PositionInterval time.Duration
 	// Diagnostics, if not nil, implements the GetDiagnostics RPC.
 	Diagnostics func(*proto.GetDiagnosticsRequest) *proto.Diagnostics

@@ -187,7 +187,7 @@ func (d *Dir) create() (*file, error) {
 	return f, nil
 }
 
-// ensureDir creates the directory again if it was deleted, and refuses one that another user has put
+// ensureDir recreates the directory if it was deleted, and refuses one that another user has put
 // in its place. It creates no parents, whose absence may mean that a disk was unmounted.
 func (d *Dir) ensureDir() error {
 	if d.disk != disk.Real {

@@ -306,6 +306,10 @@ func TestRepair(t *testing.T) {
 func TestSealWithoutRotation(t *testing.T) {
 	disk := &stepDisk{FS: vfs.NewMem()}
 	m := openModel(t, disk)
+	if err := m.store(1); err != nil { // A segment's first append also writes the meta file.
+		t.Fatal(err)
+	}
+
 	noList := writeStep("", func(path string, _ []byte) bool { return isMeta(path) }, func(int) int { return 0 })
 	disk.step.Store(&noList)
 

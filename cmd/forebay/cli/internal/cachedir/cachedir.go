@@ -39,7 +39,7 @@ const (
 	stateDir   = "state"
 	mixedFile  = "mixed-credentials" // in stateDir
 	removedDir = "removed"           // holds the state while it is being removed
-	// workerIDFile identifies a cache whose lock and record were deleted. It may have pending files.
+	// workerIDFile identifies a cache without its lock and record. It may have pending files.
 	workerIDFile = stateDir + "/worker/worker.id"
 
 	// maxIdle is how long a cache is kept after its last use.
