@@ -276,15 +276,15 @@ func testRetriedOpen(t *testing.T, f *testFS) {
 
 // testFailedCreate checks that a CREATE that fails late does not leak a node in the inode table.
 // The test causes the failure by opening an existing file with O_TRUNC while the staging directory
-// is missing.
+// and its parent are missing.
 func testFailedCreate(t *testing.T, f *testFS) {
 	ok(t, f.c.WriteFile(t.Context(), "/failed", []byte("theirs")))
 	dir := f.Files.Staging.Path
-	f.Files.Staging.Path = filepath.Join(dir, "missing")
+	f.Files.Staging.Path = filepath.Join(dir, "missing", "staging")
 	in := &fuse.CreateIn{
 		InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o444, Flags: syscall.O_WRONLY | syscall.O_TRUNC,
 	}
-	if status := f.Create(nil, in, "failed", &fuse.CreateOut{}); status != fuse.Status(syscall.ENOSPC) {
+	if status := f.Create(nil, in, "failed", &fuse.CreateOut{}); status != fuse.EIO {
 		t.Errorf("without a staging directory: %v", status)
 	}
 	if n := f.nodeAt("failed"); n != nil {

@@ -194,10 +194,14 @@ func (d *Dir) ensureDir() error {
 		return nil
 	}
 
-	if err := os.Mkdir(d.Path, 0o700); err == nil {
+	if _, err := d.disk.Stat(d.Path); errors.Is(err, os.ErrNotExist) {
+		if _, err := d.disk.Stat(filepath.Dir(filepath.Clean(d.Path))); err != nil {
+			return err
+		}
+		if err := disk.MakePrivateDir(d.disk, d.Path); err != nil {
+			return err
+		}
 		d.keepFromCleanup()
-	} else if !errors.Is(err, os.ErrExist) {
-		return err
 	}
 	return trust.CheckDir(d.Path)
 }

@@ -51,11 +51,12 @@ start_up() {
 start_mount() {
 	mkdir -p mnt
 	env -u FOREBAY_CONFIG FOREBAY_CLIENT_WRITETYPE=ASYNC_THROUGH forebay mount s3://standalone mnt \
-		"${store_options[@]}" --sync never --cache-dir /srv/cache --cache-size 64MiB --restart=false >&2 &
+		"${store_options[@]}" --sync never --cache-dir /srv/cache --cache-size 64MiB --restart=false >mount.out &
 	mount=$!
-	until mountpoint -q mnt; do
+	until grep -qs 'is mounted' mount.out; do
 		kill -0 $mount
 	done
+	rm mount.out
 }
 
 # content N prints N bytes that compress well, but differ from page to page.
