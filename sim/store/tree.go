@@ -5,10 +5,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/tidwall/btree"
-
 	"github.com/forebay/forebay/sim/sched"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ordered"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/workloads/content"
 )
@@ -25,7 +24,7 @@ import (
 type tree struct {
 	// nodes is keyed by parent, NUL and name, so that a directory's children are adjacent and
 	// sorted.
-	nodes   btree.Map[string, *node]
+	nodes   ordered.Map[string, *node]
 	root    *node
 	version uint64 // counter for fingerprints; never repeats
 	bucket  bool   // see Store.MakeBucket
@@ -57,7 +56,9 @@ type node struct {
 // memory.
 var initialTime = time.Unix(sched.Epoch, 0).Add(-time.Hour).UTC()
 
-func newTree() tree { return tree{root: &node{dir: true, mode: 0o755, modTime: initialTime}} }
+func newTree() tree {
+	return tree{nodes: ordered.NewMap[string, *node](), root: &node{dir: true, mode: 0o755, modTime: initialTime}}
+}
 
 // key returns the map key of a directory entry. Names never contain NUL.
 func key(dir, name string) string { return dir + "\x00" + name }

@@ -3,9 +3,8 @@ package job
 import (
 	"time"
 
-	"github.com/tidwall/btree"
-
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ordered"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -44,16 +43,16 @@ const (
 // Scheduler is the state of the job service. It never blocks and is not safe for concurrent use.
 // Its memory is bounded by MaxJobs, History and allTasks.
 type Scheduler struct {
-	jobs       btree.Map[uint64, *entry]
-	nonces     map[uint64]uint64         // submission nonce to job ID
-	last       uint64                    // last assigned job ID
-	active     int                       // unfinished jobs
-	byUser     overload.Counts           // unfinished jobs by entry.user
-	open       int                       // open tasks of all jobs
-	running    int                       // leased tasks of all jobs
-	ended      []uint64                  // finished jobs, oldest first
-	dependents map[uint64][]*entry       // job ID to the jobs that wait for it
-	moving     btree.Map[uint64, *entry] // unfinished copies and moves
+	jobs       ordered.Map[uint64, *entry]
+	nonces     map[uint64]uint64           // submission nonce to job ID
+	last       uint64                      // last assigned job ID
+	active     int                         // unfinished jobs
+	byUser     overload.Counts             // unfinished jobs by entry.user
+	open       int                         // open tasks of all jobs
+	running    int                         // leased tasks of all jobs
+	ended      []uint64                    // finished jobs, oldest first
+	dependents map[uint64][]*entry         // job ID to the jobs that wait for it
+	moving     ordered.Map[uint64, *entry] // unfinished copies and moves
 	queue      fairQueue
 	timers     timers
 
@@ -110,6 +109,7 @@ type task struct {
 // New returns a scheduler without jobs.
 func New() *Scheduler {
 	return &Scheduler{
+		jobs: ordered.NewMap[uint64, *entry](), moving: ordered.NewMap[uint64, *entry](),
 		nonces: map[uint64]uint64{}, dependents: map[uint64][]*entry{}, policies: &proto.PolicySet{}, totals: &Totals{},
 		history: History{Jobs: DefaultHistory}, onEnd: func(*proto.Job) {}, byUser: overload.Counts{},
 	}

@@ -7,9 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tidwall/btree"
-
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ordered"
 	"github.com/forebay/forebay/system/worker/internal/slots"
 )
 
@@ -50,8 +49,8 @@ type usage struct {
 	*usageNodes
 	epoch       time.Time // idleAfter before the store was opened, so the time 0 is always idle
 	directories map[directoryKey]*directory
-	queues      [][numQueues]*btree.BTreeG[*blockList] // by tier; ordered by blockList.usedAt
-	queued      uint64                                 // counts insertions, to order lists with the same time
+	queues      [][numQueues]ordered.Set[*blockList] // by tier; ordered by blockList.usedAt
+	queued      uint64                               // counts insertions, to order lists with the same time
 }
 
 // usageNodes is what the usages of all shares of a store link together.
@@ -153,13 +152,13 @@ func (r *recency) usedAt() time.Duration { return time.Duration(r.usedTick) * ti
 func newUsage(nodes *usageNodes, now time.Time, tiers int) usage {
 	u := usage{
 		usageNodes: nodes, epoch: now.Add(-idleAfter), directories: map[directoryKey]*directory{},
-		queues: make([][numQueues]*btree.BTreeG[*blockList], tiers),
+		queues: make([][numQueues]ordered.Set[*blockList], tiers),
 	}
 	for tierIndex := range u.queues {
 		for kind := range numQueues {
-			u.queues[tierIndex][kind] = btree.NewBTreeGOptions(func(a, b *blockList) bool {
+			u.queues[tierIndex][kind] = ordered.NewSet(func(a, b *blockList) bool {
 				return a.usedAt < b.usedAt || (a.usedAt == b.usedAt && a.sequence < b.sequence)
-			}, btree.Options{NoLocks: true})
+			})
 		}
 	}
 	return u

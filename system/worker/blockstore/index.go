@@ -6,10 +6,9 @@ import (
 	"sync"
 	"unique"
 
-	"github.com/tidwall/btree"
-
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ordered"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -41,7 +40,7 @@ type memIndex struct {
 
 // fileTree orders files by inode and then by version, so all versions of an inode are adjacent. It
 // is guarded by the index's mu.
-type fileTree struct{ tree *btree.BTreeG[fileEntry] }
+type fileTree struct{ tree ordered.Set[fileEntry] }
 
 // fileEntry duplicates the file's ID so that a search neither allocates nor dereferences files.
 type fileEntry struct {
@@ -50,12 +49,12 @@ type fileEntry struct {
 }
 
 func newFileTree() fileTree {
-	return fileTree{btree.NewBTreeGOptions(func(a, b fileEntry) bool {
+	return fileTree{ordered.NewSet(func(a, b fileEntry) bool {
 		if a.id.Inode != b.id.Inode {
 			return a.id.Inode < b.id.Inode
 		}
 		return a.id.Version < b.id.Version
-	}, btree.Options{NoLocks: true})}
+	})}
 }
 
 func (t fileTree) get(id dfs.FileVersion) (*file, bool) {

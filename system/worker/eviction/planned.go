@@ -3,7 +3,7 @@ package eviction
 import (
 	"math"
 
-	"github.com/tidwall/btree"
+	"github.com/forebay/forebay/system/ordered"
 )
 
 // Planned extends a policy with knowledge of future accesses. Among the keys whose next use is
@@ -20,7 +20,7 @@ type Planned[K comparable] struct {
 	nextUse func(K) (at int64, known bool)
 
 	keys      map[K]*plannedKey[K]
-	byUse     *btree.BTreeG[*plannedKey[K]]
+	byUse     ordered.Set[*plannedKey[K]]
 	added     uint64  // counts insertions, to order keys with the same next use
 	unplanned float64 // moving average of the share of accesses that go to the base policy
 }
@@ -41,9 +41,9 @@ const (
 // Reschedule.
 func NewPlanned[K comparable](base Policy[K], nextUse func(K) (at int64, known bool)) *Planned[K] {
 	return &Planned[K]{ScanResistant: ResistanceOf(base), base: base, nextUse: nextUse, keys: map[K]*plannedKey[K]{},
-		byUse: btree.NewBTreeGOptions(func(a, b *plannedKey[K]) bool {
+		byUse: ordered.NewSet(func(a, b *plannedKey[K]) bool {
 			return a.at < b.at || (a.at == b.at && a.sequence < b.sequence)
-		}, btree.Options{NoLocks: true})}
+		})}
 }
 
 // Add implements Policy.
