@@ -15,7 +15,9 @@ const module = "github.com/forebay/forebay/"
 // layers lists packages from the bottom up. A package may import packages of lower rows, and those
 // under its own entry. The longest matching prefix selects the entry.
 var layers = [][]string{
-	{"system/dfs", "system/host", "system/registry", "system/version", "system/testenv", "system/compat"},
+	{"system/dfs", "system/host", "system/registry", "system/version", "system/ordered", "system/compat"},
+	{"system/testenv"},
+	{"system/host/hosttest"},
 	{"system/overload", "system/packed", "system/worker/internal/slots", "system/worker/fetchlimit"},
 	{"system/metrics", "system/tracing", "system/proto", "system/worker/eviction", "system/worker/admission"},
 	{"system/rpc", "system/placement", "system/access"},

@@ -31,13 +31,16 @@ var forbidden = map[string][]string{
 		"ReadDir", "Stat", "Exit",
 	},
 	"sync": {"NewCond"},
+
+	module + "system/host/sockets": {"*"},
 }
 
 // exempt lists the packages that may bypass package host, with the reason.
 var exempt = map[string]string{
-	"system/host":       "it implements the interface",
-	"system/host/trust": "it checks the real disk before the interface is used",
-	"system/host/disk":  "it implements the interface",
+	"system/host":         "it implements the interface",
+	"system/host/trust":   "it checks the real disk before the interface is used",
+	"system/host/disk":    "it implements the interface",
+	"system/host/sockets": "it implements the interface",
 	"system/journal/raftjournal": "hashicorp/raft uses its own clock, goroutines and network; the simulator " +
 		"replaces it",
 	"system/ufs/local":          "it wraps the local file system",

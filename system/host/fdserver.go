@@ -16,6 +16,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // This file passes file descriptors to local processes that cannot open a file by path, such as
@@ -79,7 +81,7 @@ func (*Real) NewFDServer(check func(path string) error) (_ FDServer, err error) 
 	s := &fdServer{started: time.Now(), check: check}
 	rand.Read(s.name[:])
 	rand.Read(s.key[:])
-	s.listener, err = net.ListenUnix("unix", socketOf(s.name[:]))
+	s.listener, err = sockets.Default.ListenUnix(socketOf(s.name[:]))
 	if err != nil {
 		return nil, fmt.Errorf("pass descriptors: %w", err)
 	}

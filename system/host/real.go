@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/experimental"
 	"google.golang.org/grpc/keepalive"
+
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // MaxMessageBytes is the encoded size of the largest gRPC message that can be sent or received.
@@ -136,7 +138,7 @@ func (*Real) FileSystem() FileSystem { return nil }
 
 // Dial implements Host. Connecting may take ten seconds, and is repeated with a backoff of at most
 // two. With calls in progress, the connection fails 15 seconds after the server stops responding.
-// Messages are limited to 16 MiB.
+// Messages are limited to 16 MiB. HTTPS_PROXY has no effect.
 func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 	params := grpc.ConnectParams{MinConnectTimeout: handshakeTimeout}
 	params.Backoff.BaseDelay = 20 * time.Millisecond
@@ -146,6 +148,7 @@ func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 
 	conn, err := grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(sockets.Dial),
 		grpc.WithConnectParams(params),
 		grpc.WithInitialWindowSize(streamWindowBytes),
 		grpc.WithInitialConnWindowSize(2 * streamWindowBytes),
@@ -171,7 +174,7 @@ func ListenForMetadata(h Host, addr string) (Server, error) {
 
 // Listen implements Host.
 func (*Real) Listen(addr string, options ...grpc.ServerOption) (Server, error) {
-	l, err := net.Listen("tcp", addr)
+	l, err := sockets.Listen(addr)
 	if err != nil {
 		return nil, fmt.Errorf("listen on %s: %w; stop any process that uses the port, or choose another", addr, err)
 	}

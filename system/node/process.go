@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/security/transport"
 )
@@ -66,7 +67,7 @@ func startHTTP(
 		return nil, err
 	}
 
-	l, err := net.Listen("tcp", c.Address)
+	l, err := sockets.Listen(c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start the HTTP server", c.Address,
 			"%v: set http.address (or --http) to a free port, or leave it empty", err)

@@ -1,6 +1,7 @@
-// Package testenv has the helpers that tests of all packages share: it builds programs, checks
-// prerequisites, and waits for conditions. It imports no other package of Forebay, so that it adds
-// nothing to the build of a test. For clusters, see packages nodetest and testcluster.
+// Package testenv has the helpers that tests of all packages share: it provides virtual time
+// and an in-memory network, builds programs, checks prerequisites, and waits for conditions. Of
+// Forebay it imports only package sockets, so that it adds nothing to the build of a test. For
+// clusters, see packages nodetest and testcluster.
 package testenv
 
 import (

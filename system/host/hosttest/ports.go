@@ -5,6 +5,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // Test ports are below the kernel's ephemeral range, so that an outgoing connection cannot take one
@@ -28,8 +30,13 @@ var reserved struct {
 
 // FreePorts returns the first of n adjacent loopback TCP ports that are currently free. n must be
 // below 200. No other call, in this or another process, returns them until this process has taken
-// more than a thousand further ports.
+// more than a thousand further ports. In virtual time, the ports are those of the in-memory
+// network.
 func FreePorts(n int) (int, error) {
+	if testenv.IsVirtual() {
+		return testenv.VirtualPorts(n), nil
+	}
+
 	reserved.Lock()
 	defer reserved.Unlock()
 

@@ -1,4 +1,4 @@
-package transport
+package sockets
 
 import (
 	"encoding/binary"
@@ -36,14 +36,12 @@ type diagResponse struct {
 	_, _, _, UID, Inode uint32
 }
 
-// connectionOwner returns the user that owns the socket at local which is connected to remote.
-func connectionOwner(local, remote net.Addr) (int, error) {
-	return socketOwner(local.(*net.TCPAddr), remote.(*net.TCPAddr), unix.BPF_TCP_ESTABLISHED)
-}
-
-// listenerOwner returns the user that listens on address.
-func listenerOwner(address *net.TCPAddr) (int, error) {
-	return socketOwner(address, &net.TCPAddr{IP: address.IP}, unix.BPF_TCP_LISTEN)
+// Owner implements Stack.
+func (Kernel) Owner(local, remote *net.TCPAddr) (int, error) {
+	if remote == nil {
+		return socketOwner(local, &net.TCPAddr{IP: local.IP}, unix.BPF_TCP_LISTEN)
+	}
+	return socketOwner(local, remote, unix.BPF_TCP_ESTABLISHED)
 }
 
 func socketOwner(local, remote *net.TCPAddr, state uint8) (int, error) {

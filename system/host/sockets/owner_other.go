@@ -1,11 +1,11 @@
 //go:build !linux
 
-package transport
+package sockets
 
 import (
 	"errors"
 	"net"
 )
 
-func connectionOwner(_, _ net.Addr) (int, error) { return 0, errors.ErrUnsupported }
-func listenerOwner(*net.TCPAddr) (int, error)    { return 0, errors.ErrUnsupported }
+// Owner implements Stack. It works only on Linux.
+func (Kernel) Owner(_, _ *net.TCPAddr) (int, error) { return 0, errors.ErrUnsupported }

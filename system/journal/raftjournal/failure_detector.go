@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // failureDetector detects a failed leader and starts an election sooner than hashicorp/raft would.
@@ -169,7 +170,7 @@ func (v *failureDetector) probe() {
 		}
 
 		term := v.raft.CurrentTerm()
-		conn, err := net.DialTimeout("tcp", string(address), probeTimeout)
+		conn, err := sockets.DialTimeout(v.ctx, string(address), probeTimeout)
 		if err == nil {
 			_ = conn.Close()
 		}

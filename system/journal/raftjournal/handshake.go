@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/journal"
 )
 
@@ -116,7 +117,7 @@ func (a *admission) describe(full bool) hello {
 
 // exchange connects to address and exchanges hellos, within ctx.
 func (j *Journal) exchange(ctx context.Context, address string, request hello) (net.Conn, hello, error) {
-	raw, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	raw, err := sockets.Dial(ctx, address)
 	if err != nil {
 		return nil, hello{}, err
 	}

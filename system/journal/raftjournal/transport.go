@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // streamLayer is a TCP raft.StreamLayer. Unlike Raft's own, it accepts a host name as the
@@ -49,7 +50,7 @@ func (s *streamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 
 // listen opens the transport on c.BindAddr.
 func listen(c *Config, logger hclog.Logger, a *admission) (*raft.NetworkTransport, error) {
-	l, err := net.Listen("tcp", c.BindAddr)
+	l, err := sockets.Listen(c.BindAddr)
 	if err != nil {
 		return nil, &dfs.Error{Kind: dfs.Unavailable, Op: "listen for the journal", Path: c.BindAddr, Err: err,
 			Detail: err.Error() + "; give this member another address, or port 0 for any"}

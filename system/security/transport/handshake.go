@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
 )
@@ -80,7 +81,7 @@ func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
 		return raw, &connInfo{principal: security.Unrestricted}, nil
 	}
 
-	uid, err := connectionOwner(raw.RemoteAddr(), raw.LocalAddr())
+	uid, err := callerOf(raw)
 	if err != nil {
 		return raw, &connInfo{err: security.Refuse("the kernel does not say which user is calling (%v): if the "+
 			"caller is in another network namespace, use TLS", err)}, nil
@@ -96,7 +97,7 @@ func (t *Transport) accept(raw net.Conn) (net.Conn, *connInfo, error) {
 // acceptOwner fails the handshake of any user but this process's own and root, so that the server
 // reads nothing from the connection.
 func (t *Transport) acceptOwner(raw net.Conn) (net.Conn, *connInfo, error) {
-	uid, err := connectionOwner(raw.RemoteAddr(), raw.LocalAddr())
+	uid, err := callerOf(raw)
 	if err != nil {
 		return nil, nil, security.Refuse("the kernel does not say which user is calling: %v", err)
 	}
@@ -108,6 +109,11 @@ func (t *Transport) acceptOwner(raw net.Conn) (net.Conn, *connInfo, error) {
 
 	name, groups := Account(uid)
 	return raw, &connInfo{principal: security.NewPrincipal(security.Owner, name, groups...)}, nil
+}
+
+// callerOf returns the ID of the local user at the other end of an accepted connection.
+func callerOf(raw net.Conn) (uid int, err error) {
+	return sockets.Default.Owner(raw.RemoteAddr().(*net.TCPAddr), raw.LocalAddr().(*net.TCPAddr))
 }
 
 // Account returns the name and groups of a local user. For an unknown user, the name is the decimal
@@ -136,7 +142,7 @@ func (t *Transport) connect(ctx context.Context, raw net.Conn) (net.Conn, *connI
 	info := &connInfo{uid: -1}
 	if address, ok := raw.RemoteAddr().(*net.TCPAddr); ok && address.IP.IsLoopback() {
 		info.loopback = true
-		if uid, err := listenerOwner(address); err == nil {
+		if uid, err := sockets.Default.Owner(address, nil); err == nil {
 			info.uid = uid
 		}
 	}

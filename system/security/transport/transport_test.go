@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/pki"
 )
@@ -43,15 +44,15 @@ func TestClosedSocketHasNoOwner(t *testing.T) {
 		server := must(l.Accept())
 		defer server.Close()
 
-		if uid, err := connectionOwner(server.RemoteAddr(), server.LocalAddr()); uid != os.Geteuid() || err != nil {
+		if uid, err := callerOf(server); uid != os.Geteuid() || err != nil {
 			t.Errorf("%s: the open socket belongs to %d (%v)", address, uid, err)
 		}
-		if uid, err := listenerOwner(l.Addr().(*net.TCPAddr)); uid != os.Geteuid() || err != nil {
+		if uid, err := sockets.Default.Owner(l.Addr().(*net.TCPAddr), nil); uid != os.Geteuid() || err != nil {
 			t.Errorf("%s: the listener belongs to %d (%v)", address, uid, err)
 		}
 
 		_ = client.Close()
-		if uid, err := connectionOwner(server.RemoteAddr(), server.LocalAddr()); err == nil {
+		if uid, err := callerOf(server); err == nil {
 			t.Errorf("%s: the closed socket belongs to %d", address, uid)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -47,10 +48,12 @@ func (o Options) Transport() (*http.Transport, error) {
 			maxPartBytes)
 	}
 
-	dialer := &net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}
+	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
+		return sockets.DialTimeout(ctx, address, 5*time.Second)
+	}
 	t := &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
-		DialContext:           dialer.DialContext,
+		DialContext:           dial,
 		MaxIdleConnsPerHost:   256,
 		IdleConnTimeout:       time.Minute,
 		TLSHandshakeTimeout:   5 * time.Second,

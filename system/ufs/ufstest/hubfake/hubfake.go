@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"net/http/httptest"
 	"net/url"
 	"regexp"
 	"slices"
@@ -19,6 +18,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 const (
@@ -65,11 +66,11 @@ func Start(t testing.TB, cfg Config) *Hub {
 		t: t, cfg: cfg, refs: map[string]string{}, commits: map[string]map[string]string{}, requests: map[string]int{},
 	}
 
-	signed := httptest.NewServer(http.HandlerFunc(h.serveSigned))
+	signed := testenv.NewHTTPServer(http.HandlerFunc(h.serveSigned))
 	t.Cleanup(signed.Close)
 	h.signedURL = signed.URL
 
-	hub := httptest.NewServer(http.HandlerFunc(h.serve))
+	hub := testenv.NewHTTPServer(http.HandlerFunc(h.serve))
 	t.Cleanup(hub.Close)
 	h.URL = hub.URL
 	return h

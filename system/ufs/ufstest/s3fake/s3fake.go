@@ -20,6 +20,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // Failure describes a fault to inject into a request.
@@ -101,7 +103,7 @@ type object struct {
 // Start starts a server that stops when the test ends.
 func Start(t testing.TB) *Server {
 	s := &Server{objects: map[string]object{}, uploads: map[string]map[int][]byte{}}
-	s.Server = httptest.NewServer(http.HandlerFunc(s.serve))
+	s.Server = testenv.NewHTTPServer(http.HandlerFunc(s.serve))
 	t.Cleanup(s.Close)
 	return s
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/tracing"
 )
@@ -125,7 +126,7 @@ func reach(ctx context.Context, address string) error {
 		case <-time.After(connectInterval):
 		}
 
-		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+		conn, err := sockets.Dial(ctx, address)
 		if err == nil {
 			_ = conn.Close() // Nothing was sent.
 			return nil
