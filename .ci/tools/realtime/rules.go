@@ -1,0 +1,87 @@
+package main
+
+import (
+	"fmt"
+	"go/ast"
+	"slices"
+	"strings"
+)
+
+// smokeTest is the one test that may use the machine.
+const smokeTest = "system/node/testcluster/smoke_test.go"
+
+// virtualTime lists the functions that run their arguments in virtual time. So does a function that
+// is given one of them, as a conformance suite is.
+var virtualTime = []string{"system/testenv.Virtual", "system/testenv.RunVirtual", "testing/synctest.Test"}
+
+// clock lists what uses the real clock or network, unless it is called in virtual time.
+var clock = []string{
+	"time.Now", "time.Since", "time.Until", "time.Sleep", "time.After", "time.AfterFunc", "time.NewTimer",
+	"time.NewTicker", "time.Tick",
+	"context.WithTimeout", "context.WithDeadline", "context.WithTimeoutCause", "context.WithDeadlineCause",
+	"system/host/sockets.Listen", "system/host/sockets.Dial", "system/host/sockets.DialTimeout",
+	"system/host/hosttest.FreePorts",
+
+	// These are the real host, and the functions that create one.
+	"system/host.NewReal", "system/client.New", "cmd/forebay/cli.Main",
+}
+
+// machine lists what uses the kernel's sockets, processes or mounts, even in virtual time.
+var machine = []string{
+	"net.Listen", "net.ListenPacket", "net.ListenTCP", "net.ListenUnix", "net.ListenConfig",
+	"net.Dial", "net.DialTimeout", "net.DialTCP", "net.DialUnix", "net.Dialer",
+	"net/http.Get", "net/http.Post", "net/http.DefaultClient",
+	"net/http/httptest.NewServer", "net/http/httptest.NewTLSServer", "net/http/httptest.NewUnstartedServer",
+	"os/exec.Command", "os/exec.CommandContext", "os.StartProcess",
+	"syscall.Mount", "golang.org/x/sys/unix.Mount", "system/testenv.NeedFUSE", "fuse.Mount",
+}
+
+// checkTest describes a test's first offense, if it has one.
+func (p *program) checkTest(test *ast.FuncDecl) string {
+	at := p.files.Position(test.Pos())
+	if at.Filename == smokeTest {
+		return ""
+	}
+
+	if path := p.search(test, machine, false, map[ast.Node]bool{}); path != nil {
+		return fmt.Sprintf("%s:%d: %s uses %s: give it the build tag e2e",
+			at.Filename, at.Line, test.Name, strings.Join(path, " > "))
+	}
+	if path := p.search(test, clock, true, map[ast.Node]bool{}); path != nil {
+		return fmt.Sprintf("%s:%d: %s uses %s: run it with testenv.Virtual",
+			at.Filename, at.Line, test.Name, strings.Join(path, " > "))
+	}
+	return ""
+}
+
+// search returns a chain of references from root to one of targets, or nil. With skipVirtual, it
+// ignores code that runs in virtual time.
+func (p *program) search(root ast.Node, targets []string, skipVirtual bool, seen map[ast.Node]bool) (path []string) {
+	seen[root] = true
+	ast.Inspect(root, func(n ast.Node) bool {
+		if call, ok := n.(*ast.CallExpr); path != nil || (ok && skipVirtual && p.entersVirtualTime(call)) {
+			return false
+		}
+
+		object, name := p.resolve(n)
+		switch {
+		case slices.Contains(targets, name):
+			path = []string{name}
+		case slices.Contains(clock, name) || slices.Contains(virtualTime, name):
+			// Its use of the kernel's sockets depends on the caller's clock.
+		case object != nil && p.bodies[object.Pos()] != nil && !seen[p.bodies[object.Pos()]]:
+			if rest := p.search(p.bodies[object.Pos()], targets, skipVirtual, seen); rest != nil {
+				path = append([]string{object.Name()}, rest...)
+			}
+		}
+		return true
+	})
+	return path
+}
+
+func (p *program) entersVirtualTime(call *ast.CallExpr) bool {
+	return slices.ContainsFunc(append([]ast.Expr{call.Fun}, call.Args...), func(e ast.Expr) bool {
+		_, name := p.resolve(e)
+		return slices.Contains(virtualTime, name)
+	})
+}
