@@ -89,8 +89,9 @@ proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date
 	  { echo "$$(basename $$f) is out of date: run make proto"; exit 1; }; \
 	done
 
-proto-breaking: $(BUF) ## Check that the protocol is compatible with that of every release.
-	for saved in system/compat/testdata/*/protocol.binpb; do $(BUF) breaking system/proto --against $$saved || exit; done
+RELEASED := $(wildcard system/compat/testdata/*/protocol.binpb)
+proto-breaking: $(if $(RELEASED),$(BUF)) ## Check that the protocol is compatible with that of every release.
+	for saved in $(RELEASED); do $(BUF) breaking system/proto --against $$saved || exit; done
 
 freeze: proto-check ## Save the protocol, the Go API and a cluster's state for a new release, as in RELEASE=0.2.0. Needs root.
 	$(if $(RELEASE),,$(error name the release, as in make freeze RELEASE=0.2.0))

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package compat
 
 import (
@@ -59,7 +61,7 @@ func TestGoAPI(t *testing.T) {
 		must(t, os.WriteFile(filepath.Join("testdata", *freeze, "api.txt"), []byte(text), 0o644))
 	}
 
-	for _, path := range matches(t, "testdata/*/api.txt") {
+	for _, path := range released("api.txt") {
 		text, err := os.ReadFile(path)
 		must(t, err)
 
@@ -189,12 +191,9 @@ func (a *api) visit(t types.Type) {
 }
 
 // matches returns the paths that match a pattern, of which there must be at least one.
-func matches(t *testing.T, pattern string) []string {
-	t.Helper()
-	paths, err := filepath.Glob(pattern)
-	if len(paths) == 0 {
-		t.Fatalf("nothing matches %s: %v", pattern, err)
-	}
+// released returns the paths of the file with the given name in all releases.
+func released(name string) []string {
+	paths, _ := filepath.Glob(filepath.Join("testdata", "*", name)) // The pattern is valid.
 	return paths
 }
 

@@ -29,7 +29,12 @@ func TestSavedState(t *testing.T) {
 		runScript(t, "create.sh", filepath.Join("testdata", *freeze, "state.tar.gz"))
 	}
 
-	for _, archive := range matches(t, "testdata/*/state.tar.gz") {
+	archives := released("state.tar.gz")
+	if len(archives) == 0 {
+		t.Skip("there is no release yet")
+	}
+
+	for _, archive := range archives {
 		dir := runScript(t, "open.sh", archive)
 		for _, saved := range matches(t, filepath.Join(dir, "saved", "*.json")) {
 			for _, way := range []string{"restarted", "replayed", "restored"} {
@@ -127,4 +132,13 @@ func checkNotEarlier(t *testing.T, at string, got, want any) {
 	if current, err := time.Parse(time.RFC3339, fmt.Sprint(got)); err != nil || current.Before(saved) {
 		t.Errorf("%s is %v, want %v or later", at, got, want)
 	}
+}
+
+func matches(t *testing.T, pattern string) []string {
+	t.Helper()
+	paths, err := filepath.Glob(pattern)
+	if len(paths) == 0 {
+		t.Fatalf("nothing matches %s: %v", pattern, err)
+	}
+	return paths
 }
