@@ -394,6 +394,7 @@ func (j *Journal) stop(cause error) error {
 
 		j.cancel()
 		err := j.transport.Close()
+		j.transport.CloseStreams() // Close leaves the idle connections open.
 		err = errors.Join(err, j.raft.Shutdown().Error())
 		close(j.notify)
 		j.setTerm(0)
