@@ -2,9 +2,11 @@ package testenv
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/host/sockets"
 )
 
-// drainTime is how long goroutines may keep waiting for their timers after a test has cleaned up.
-const drainTime = 5 * time.Minute
+// leakPanic is in the message of synctest.Test if goroutines outlive a test.
+const leakPanic = "main bubble goroutine has exited"
 
 // Virtual runs test in virtual time, with an in-memory network in place of package sockets. The
 // clock starts in the year 2000, and advances only when all of the test's goroutines are blocked.
@@ -21,15 +23,19 @@ const drainTime = 5 * time.Minute
 // other goroutines have done all that they can. Disks are real, and take no time.
 //
 // The rules of package testing/synctest apply. In particular:
-//   - The test fails if one of its goroutines never ends.
 //   - The clock stands still while a goroutine waits for a sync.Mutex, a process or a real socket.
 //   - test must not call t.Run or t.Parallel. For subtests, call RunVirtual instead of Virtual.
+//
+// Goroutines that outlive the test stay blocked. Unlike synctest.Test, Virtual allows them, because
+// Pebble and other libraries leak some after injected faults.
 func Virtual(t *testing.T, test func(*testing.T)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(drainTime) })
-		test(t)
-	})
+	defer func() {
+		if cause := recover(); cause != nil && !strings.Contains(fmt.Sprint(cause), leakPanic) {
+			panic(cause)
+		}
+	}()
+	synctest.Test(t, test)
 }
 
 // RunVirtual is like t.Run, but runs the subtest as Virtual does.
