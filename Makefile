@@ -17,12 +17,13 @@ PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc proto
 
 # Everything is built as a release is: see docs/decisions/2026-12-29-no-cgo.md. make lint runs go vet, so go test need not.
 export CGO_ENABLED := 0
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -vet=off
+# CI uses no cached results of tests.
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -vet=off $(if $(CI),-count=1)
 # The linter's cached results hold absolute paths. In a second checkout they would bypass its exclusions.
 export GOLANGCI_LINT_CACHE := $(BIN)/golangci-cache
 
-# GOTEST runs go test, and records the time of each test for make test-times. Many tests mostly wait,
-# so WAITING runs more of them at once than a small machine has cores.
+# GOTEST runs go test, and records the time of each test for make test-times. Tests in real time mostly
+# wait, so WAITING runs more of them at once than a small machine has cores.
 GOTEST  = $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(BIN)/$@.json -- -timeout 30m
 WAITING := -p 3 -parallel 4
 
@@ -39,7 +40,7 @@ help: ## List the targets.
 	  $(MAKEFILE_LIST)
 
 build: ## Build forebay and forebay-lab in .bin.
-	$(GO) build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/forebay ./cmd/forebay-lab
+	@GO='$(GO)' .ci/build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/forebay ./cmd/forebay-lab
 
 install: ## Install forebay and forebay-lab with go install.
 	$(GO) install -ldflags '$(LDFLAGS)' ./cmd/forebay ./cmd/forebay-lab
@@ -51,24 +52,22 @@ image: ## Build the container image in .bin/forebay-image.tar, without a daemon.
 demo: build ## Train from a slow store with and without Forebay, and then kill the leading master.
 	$(LAB) demo --out $(BIN)/demo
 
-test: $(BIN)/gotestsum ## Run the unit, simulator and in-process cluster tests, and a smoke test of the binary.
-	$(GOTEST) $(WAITING) -count=1 ./...
+test: $(BIN)/gotestsum ## Run the tests in virtual time, and a smoke test of the binary. Skips unchanged packages.
+	$(GOTEST) -skip '^Example' ./...
 
 clean: ## Remove the binaries and installed tools.
 	rm -rf $(BIN)
 
 ##@ Development
 
-test-short: $(BIN)/gotestsum ## Run the fast tests of the packages that changed.
-	$(GOTEST) $(WAITING) -short ./...
-
 OF ?= test
 test-times: $(BIN)/gotestsum ## List the slow tests of the last make test, or of another target with OF=test-e2e.
 	@$(BIN)/gotestsum tool slowest --jsonfile $(BIN)/$(OF).json --threshold 2s
 
-lint: proto-check proto-breaking $(GOLANGCI) $(BIN)/prose $(BIN)/style ## Run golangci-lint, and check words, layout and generated code.
+lint: proto-check proto-breaking $(GOLANGCI) $(BIN)/prose $(BIN)/style $(BIN)/realtime ## Run golangci-lint, and check words, layout, tests and generated code.
 	$(BIN)/prose
 	$(BIN)/style
+	$(BIN)/realtime
 	$(GOLANGCI) run ./...
 	cd $(TOOLS) && $(GOLANGCI) run ./... && $(GO) test ./...
 
@@ -348,7 +347,7 @@ paper: ## Build paper/forebay.pdf with the numbers and figures in results/. Inst
 
 # Tools.
 
-$(BIN)/protogen $(BIN)/prose $(BIN)/style $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
+$(BIN)/protogen $(BIN)/prose $(BIN)/style $(BIN)/realtime $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
 	cd $(TOOLS) && $(GO) build -o $@ ./$(@F)
 $(BIN)/protoc-gen-go: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ google.golang.org/protobuf/cmd/protoc-gen-go

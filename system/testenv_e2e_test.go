@@ -1,17 +1,21 @@
-package testenv
+//go:build e2e
+
+package system
 
 import (
 	"os"
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestMissingFailsInCI checks, in a subprocess, that a missing program skips a test only outside
 // CI.
 func TestMissingFailsInCI(t *testing.T) {
 	if name := os.Getenv("TEST_NEEDS"); name != "" {
-		NeedPrograms(t, name)
+		testenv.NeedPrograms(t, name)
 		return
 	}
 

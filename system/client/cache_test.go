@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // Prefetch caches the blocks that contain the ranges. Paths that end in "bad" fail with Stale.
@@ -58,7 +59,9 @@ func (c *cluster) copies(s *dfs.FileStatus) (each []int) {
 
 // TestCache checks the number of replicas, that a second call fetches nothing, and that a retry
 // avoids a failed worker.
-func TestCache(t *testing.T) {
+func TestCache(t *testing.T) { testenv.Virtual(t, testCache) }
+
+func testCache(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(8, 5*blockBytes+100)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
@@ -111,7 +114,9 @@ func TestCache(t *testing.T) {
 }
 
 // TestCacheRefuses checks the errors for files that cannot be cached.
-func TestCacheRefuses(t *testing.T) {
+func TestCacheRefuses(t *testing.T) { testenv.Virtual(t, testCacheRefuses) }
+
+func testCacheRefuses(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
 	c.ok(c.client.WriteFile(c.ctx, "/only", []byte("x"), client.WithWriteType(dfs.WriteMustCache)))
@@ -149,7 +154,7 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 	for name, tt := range map[string]struct {
 		fails int // number of calls that fail
 	}{"together": {}, "lost call": {fails: 2}} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			c := newCluster(t, 1)
 			w := c.workers[0]
 			all := make([]*dfs.FileStatus, files)
@@ -214,7 +219,9 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 
 // TestCachePaced checks that CachePaced calls the throttle before each request, reports the fetched
 // bytes to it only after a successful request, and stops if the throttle returns an error.
-func TestCachePaced(t *testing.T) {
+func TestCachePaced(t *testing.T) { testenv.Virtual(t, testCachePaced) }
+
+func testCachePaced(t *testing.T) {
 	c := newCluster(t, 2)
 	const blocks = 3
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(5, blocks*blockBytes-10), client.WithWriteType(dfs.WriteThrough)))

@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/node"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -41,13 +42,13 @@ func content(seed uint64, n int) []byte {
 // TestWriteTypesRoundTrip checks every write type and read method with sizes around page and block
 // boundaries.
 func TestWriteTypesRoundTrip(t *testing.T) {
-	c := newCluster(t, 3)
 	sizes := []int{0, 1, 1<<20 - 1, 1 << 20, 1<<20 + 1, blockBytes, blockBytes + 1, 3*blockBytes + 12345}
 	for _, writeType := range []dfs.WriteType{
 		dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
 	} {
 		for i, size := range sizes {
-			t.Run(fmt.Sprintf("%v/%d", writeType, size), func(t *testing.T) {
+			testenv.RunVirtual(t, fmt.Sprintf("%v/%d", writeType, size), func(t *testing.T) {
+				c := newCluster(t, 3)
 				path := dfs.MustPath(fmt.Sprintf("/%v-%d", writeType, size))
 				want := content(uint64(i), size)
 				c.ok(c.client.WriteFile(c.ctx, string(path), want, client.WithWriteType(writeType)))
@@ -116,7 +117,9 @@ func readEveryWay(t *testing.T, c *cluster, path dfs.Path, want []byte) {
 
 // TestConcurrentReaders checks that one File serves concurrent ReadAt calls and a sequential
 // reader.
-func TestConcurrentReaders(t *testing.T) {
+func TestConcurrentReaders(t *testing.T) { testenv.Virtual(t, testConcurrentReaders) }
+
+func testConcurrentReaders(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(3, 2*blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want))
@@ -146,7 +149,9 @@ func TestConcurrentReaders(t *testing.T) {
 
 // TestDamagedChunk checks that a corrupt chunk is read again from another worker, and is an error
 // if there is no good replica.
-func TestDamagedChunk(t *testing.T) {
+func TestDamagedChunk(t *testing.T) { testenv.Virtual(t, testDamagedChunk) }
+
+func testDamagedChunk(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(4, blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/through", want, client.WithWriteType(dfs.WriteThrough)))
@@ -177,7 +182,7 @@ func TestWorkerDiesWhileWriting(t *testing.T) {
 	for _, writeType := range []dfs.WriteType{
 		dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough,
 	} {
-		t.Run(writeType.String(), func(t *testing.T) {
+		testenv.RunVirtual(t, writeType.String(), func(t *testing.T) {
 			c := newCluster(t, 3)
 			var faults atomic.Int32
 			for _, w := range c.workers {
@@ -203,7 +208,9 @@ func TestWorkerDiesWhileWriting(t *testing.T) {
 
 // TestDurableReplicas checks that a block with two durable replicas survives the loss of one, also
 // when it overwrites a file that had fewer.
-func TestDurableReplicas(t *testing.T) {
+func TestDurableReplicas(t *testing.T) { testenv.Virtual(t, testDurableReplicas) }
+
+func testDurableReplicas(t *testing.T) {
 	c := newCluster(t, 3)
 	want := content(6, blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(5, 10)))
@@ -230,7 +237,9 @@ func TestDurableReplicas(t *testing.T) {
 }
 
 // TestDataLost checks that a block whose only worker is gone is reported as lost.
-func TestDataLost(t *testing.T) {
+func TestDataLost(t *testing.T) { testenv.Virtual(t, testDataLost) }
+
+func testDataLost(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100)))
 	blocks, err := c.client.Locate(c.ctx, "/f")
@@ -248,7 +257,9 @@ func TestDataLost(t *testing.T) {
 
 // TestVersions checks that an open file keeps its version during an overwrite, that an incomplete
 // file cannot be opened, and that an aborted one disappears.
-func TestVersions(t *testing.T) {
+func TestVersions(t *testing.T) { testenv.Virtual(t, testVersions) }
+
+func testVersions(t *testing.T) {
 	c := newCluster(t, 2)
 	first, second := content(1, 500_000), content(2, 400_000)
 	c.ok(c.client.WriteFile(c.ctx, "/f", first))
@@ -284,7 +295,9 @@ func TestVersions(t *testing.T) {
 
 // TestStaleUnderStore checks that a File that has returned no data switches to a version replaced
 // in the under store.
-func TestStaleUnderStore(t *testing.T) {
+func TestStaleUnderStore(t *testing.T) { testenv.Virtual(t, testStaleUnderStore) }
+
+func testStaleUnderStore(t *testing.T) {
 	c := newCluster(t, 2)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 1000), client.WithWriteType(dfs.WriteThrough)))
 	f, err := c.client.Open(c.ctx, "/f")
@@ -305,7 +318,9 @@ func TestStaleUnderStore(t *testing.T) {
 }
 
 // TestExactlyOnce checks that mutations take effect once although responses are lost.
-func TestExactlyOnce(t *testing.T) {
+func TestExactlyOnce(t *testing.T) { testenv.Virtual(t, testExactlyOnce) }
+
+func testExactlyOnce(t *testing.T) {
 	c := newCluster(t, 1)
 	var lost atomic.Int64
 	c.proxy.lose = func(*pb.OperationBatch) error {
@@ -342,7 +357,9 @@ func TestExactlyOnce(t *testing.T) {
 
 // TestSessionExpires checks that an expired session is replaced transparently, unless a mutation's
 // outcome is unknown.
-func TestSessionExpires(t *testing.T) {
+func TestSessionExpires(t *testing.T) { testenv.Virtual(t, testSessionExpires) }
+
+func testSessionExpires(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
 
@@ -371,7 +388,9 @@ func TestSessionExpires(t *testing.T) {
 }
 
 // TestNamespace exercises copying, TTLs, pinning, extended attributes, walking and removal.
-func TestNamespace(t *testing.T) {
+func TestNamespace(t *testing.T) { testenv.Virtual(t, testNamespace) }
+
+func testNamespace(t *testing.T) {
 	c := newCluster(t, 1)
 	fsys := c.client
 	c.ok(fsys.Mkdir(c.ctx, "/a/b/c", client.WithParents(), client.WithMode(0o700)))
@@ -430,7 +449,9 @@ func TestNamespace(t *testing.T) {
 
 // TestListPages checks that a listing of several pages is complete and sorted, and can be stopped
 // early.
-func TestListPages(t *testing.T) {
+func TestListPages(t *testing.T) { testenv.Virtual(t, testListPages) }
+
+func testListPages(t *testing.T) {
 	c := newCluster(t, 0)
 	const files = 2*client.DefaultListPageEntries + 10
 	var wg sync.WaitGroup
@@ -464,7 +485,9 @@ func TestListPages(t *testing.T) {
 }
 
 // TestFS runs fstest.TestFS on the io/fs view.
-func TestFS(t *testing.T) {
+func TestFS(t *testing.T) { testenv.Virtual(t, testFS) }
+
+func testFS(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/dir/sub", client.WithParents()))
 
@@ -485,7 +508,9 @@ func TestFS(t *testing.T) {
 // TestOverwriteLargeFile checks that a large file can be overwritten. The client completes a large
 // file in its separate session for slow operations, so the master must accept the completion from a
 // session other than the one that began the write.
-func TestOverwriteLargeFile(t *testing.T) {
+func TestOverwriteLargeFile(t *testing.T) { testenv.Virtual(t, testOverwriteLargeFile) }
+
+func testOverwriteLargeFile(t *testing.T) {
 	c := withRealWorkers(t, 1)
 	through := client.WithWriteType(dfs.WriteCacheThrough)
 	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("old"), through))

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // listPageSize is the page size of a memWorker's listings.
@@ -100,7 +101,9 @@ func (c *cluster) fail(kinds ...dfs.Kind) (asked *int) {
 
 // TestStoreEntries checks paging and failover when listing an under store, and that the store's own
 // errors are not retried.
-func TestStoreEntries(t *testing.T) {
+func TestStoreEntries(t *testing.T) { testenv.Virtual(t, testStoreEntries) }
+
+func testStoreEntries(t *testing.T) {
 	c := newCluster(t, 3)
 	names := ""
 	for i := range 2*listPageSize + 1 {
@@ -171,7 +174,9 @@ func TestStoreEntries(t *testing.T) {
 
 // TestCompareCached checks that each worker that caches the file compares its data with the under
 // store, and that partial results are returned along with an error.
-func TestCompareCached(t *testing.T) {
+func TestCompareCached(t *testing.T) { testenv.Virtual(t, testCompareCached) }
+
+func testCompareCached(t *testing.T) {
 	c := newCluster(t, 3)
 	c.ok(c.client.WriteFile(c.ctx, "/f", content(1, 100), client.WithWriteType(dfs.WriteAsyncThrough),
 		client.WithDurableReplicas(2)))
@@ -218,7 +223,9 @@ func TestCompareCached(t *testing.T) {
 
 // TestCacheListedFile checks that Cache skips the LocateBlocks call if the given status shows that
 // nothing is cached, and still works if that status is out of date.
-func TestCacheListedFile(t *testing.T) {
+func TestCacheListedFile(t *testing.T) { testenv.Virtual(t, testCacheListedFile) }
+
+func testCacheListedFile(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(3, 2*blockBytes+10)
 	c.ok(c.client.WriteFile(c.ctx, "/d/cold", want, client.WithParents(), client.WithWriteType(dfs.WriteThrough)))

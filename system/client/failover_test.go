@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
@@ -119,8 +120,13 @@ func (q *quorum) killLeader() {
 	q.stop(m)
 }
 
+// failoverPause precedes each call. The leader is killed after a multiple of it, so that the kill
+// races with one call of each writer.
+const failoverPause = 20 * time.Millisecond
+
 // failoverWriter loops over mutations that fail if one of them is applied twice or not at all.
 func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic.Bool) (rounds int, err error) {
+	time.Sleep(time.Duration(id) * failoverPause) // The writers are at different steps.
 	for ; !stop.Load(); rounds++ {
 		dir := dfs.MustPath(fmt.Sprintf("/w%d-%d", id, rounds))
 		steps := []func() error{
@@ -140,6 +146,7 @@ func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic
 		}
 
 		for k, step := range steps {
+			time.Sleep(failoverPause)
 			if err := step(); err != nil {
 				return rounds, fmt.Errorf("%s, step %d: %w", dir, k, err)
 			}
@@ -150,7 +157,9 @@ func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic
 
 // TestLeaderKilled checks that mutations apply exactly once and stay durable across a failover, and
 // that readers of open files are unaffected.
-func TestLeaderKilled(t *testing.T) {
+func TestLeaderKilled(t *testing.T) { testenv.Virtual(t, testLeaderKilled) }
+
+func testLeaderKilled(t *testing.T) {
 	q := startQuorum(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
 	defer cancel()
@@ -195,6 +204,7 @@ func TestLeaderKilled(t *testing.T) {
 				t.Errorf("a reader during the failover: %v, equal %v", err, bytes.Equal(got, want))
 				return
 			}
+			time.Sleep(failoverPause)
 		}
 	})
 

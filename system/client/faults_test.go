@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -24,7 +25,9 @@ import (
 func errDying(w *memWorker) error { return dfs.Errorf(dfs.Unavailable, "serve", w.id, "it is dying") }
 
 // TestDamagedChunkMidStream checks that a corrupt chunk after good ones is read again.
-func TestDamagedChunkMidStream(t *testing.T) {
+func TestDamagedChunkMidStream(t *testing.T) { testenv.Virtual(t, testDamagedChunkMidStream) }
+
+func testDamagedChunkMidStream(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(14, 2*blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
@@ -54,7 +57,7 @@ func TestDamagedChunkMidStream(t *testing.T) {
 // random.
 func TestReaderAgainstModel(t *testing.T) {
 	for seed := range uint64(2) {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+		testenv.RunVirtual(t, fmt.Sprint("seed ", seed), func(t *testing.T) {
 			c := newCluster(t, 4)
 			rnd := rand.New(rand.NewPCG(seed, 99))
 			want := content(seed, 3*blockBytes+rnd.IntN(blockBytes))
@@ -147,7 +150,9 @@ func sameRead(what string, p, q []byte, a, b int, errA, errB error) error {
 }
 
 // TestWriterAgainstModel checks files written in random pieces while workers fail at random.
-func TestWriterAgainstModel(t *testing.T) {
+func TestWriterAgainstModel(t *testing.T) { testenv.Virtual(t, testWriterAgainstModel) }
+
+func testWriterAgainstModel(t *testing.T) {
 	c := newCluster(t, 4)
 	for i, w := range c.workers {
 		faults := rand.New(rand.NewPCG(5, uint64(i)))
@@ -211,7 +216,9 @@ type idleReader struct{}
 func (idleReader) Read([]byte) (int, error) { return 0, nil }
 
 // TestReadFromIdleReader checks that ReadFrom gives up on a reader that makes no progress.
-func TestReadFromIdleReader(t *testing.T) {
+func TestReadFromIdleReader(t *testing.T) { testenv.Virtual(t, testReadFromIdleReader) }
+
+func testReadFromIdleReader(t *testing.T) {
 	c := newCluster(t, 1)
 	w, err := c.client.Create(c.ctx, "/f")
 	c.ok(err)
@@ -229,7 +236,9 @@ func TestReadFromIdleReader(t *testing.T) {
 }
 
 // TestFileContracts checks the edge cases of io.ReaderAt, io.Seeker and io.Closer.
-func TestFileContracts(t *testing.T) {
+func TestFileContracts(t *testing.T) { testenv.Virtual(t, testFileContracts) }
+
+func testFileContracts(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("0123456789")))
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
@@ -291,7 +300,9 @@ func (w *shortWriter) Write(p []byte) (int, error) { w.n += len(p) / 2; return l
 
 // TestWriteToShort checks that WriteTo reports a short write and advances only by the accepted
 // bytes.
-func TestWriteToShort(t *testing.T) {
+func TestWriteToShort(t *testing.T) { testenv.Virtual(t, testWriteToShort) }
+
+func testWriteToShort(t *testing.T) {
 	c := newCluster(t, 1)
 	want := content(3, 5000)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want))
@@ -310,7 +321,9 @@ func TestWriteToShort(t *testing.T) {
 
 // TestStaleForManyReaders checks that concurrent readers of a stale version all switch to the new
 // one.
-func TestStaleForManyReaders(t *testing.T) {
+func TestStaleForManyReaders(t *testing.T) { testenv.Virtual(t, testStaleForManyReaders) }
+
+func testStaleForManyReaders(t *testing.T) {
 	c := newCluster(t, 2)
 	for round := range 20 {
 		path := dfs.MustPath(fmt.Sprintf("/f%d", round))
@@ -354,8 +367,9 @@ func (c *cluster) withTimeout(timeout time.Duration, masters ...string) *client.
 
 // TestNoMasterEndsInTime checks that concurrent callers without deadlines all fail after a single
 // timeout.
-func TestNoMasterEndsInTime(t *testing.T) {
-	t.Parallel()
+func TestNoMasterEndsInTime(t *testing.T) { testenv.Virtual(t, testNoMasterEndsInTime) }
+
+func testNoMasterEndsInTime(t *testing.T) {
 	c := newCluster(t, 0)
 	const timeout = 300 * time.Millisecond
 	fs := c.withTimeout(timeout, "127.0.0.1:1")
@@ -389,8 +403,9 @@ func TestNoMasterEndsInTime(t *testing.T) {
 
 // TestHungMaster checks that both batched and unary operations time out if the master never
 // responds.
-func TestHungMaster(t *testing.T) {
-	t.Parallel()
+func TestHungMaster(t *testing.T) { testenv.Virtual(t, testHungMaster) }
+
+func testHungMaster(t *testing.T) {
 	c := newCluster(t, 0)
 	hung := make(chan struct{})
 	c.proxy.lose = func(b *pb.OperationBatch) error {
@@ -416,7 +431,9 @@ func TestHungMaster(t *testing.T) {
 
 // TestHungWorker checks that a read fails over from a worker that hangs while its connection is
 // alive.
-func TestHungWorker(t *testing.T) {
+func TestHungWorker(t *testing.T) { testenv.Virtual(t, testHungWorker) }
+
+func testHungWorker(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(8, 1000)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
@@ -451,8 +468,9 @@ func TestHungWorker(t *testing.T) {
 
 // TestReadersGoOnWithoutMaster checks that an open file can be read promptly while no master
 // responds.
-func TestReadersGoOnWithoutMaster(t *testing.T) {
-	t.Parallel()
+func TestReadersGoOnWithoutMaster(t *testing.T) { testenv.Virtual(t, testReadersGoOnWithoutMaster) }
+
+func testReadersGoOnWithoutMaster(t *testing.T) {
 	c := newCluster(t, 2)
 	want := content(9, 4*blockBytes)
 	c.ok(c.client.WriteFile(c.ctx, "/f", want, client.WithWriteType(dfs.WriteThrough)))
@@ -476,7 +494,9 @@ func TestReadersGoOnWithoutMaster(t *testing.T) {
 }
 
 // TestNotUTF8 checks that an operation with invalid UTF-8 fails without affecting others.
-func TestNotUTF8(t *testing.T) {
+func TestNotUTF8(t *testing.T) { testenv.Virtual(t, testNotUTF8) }
+
+func testNotUTF8(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/a"))
 	bad := "\xff\xfe"
@@ -516,7 +536,9 @@ func TestNotUTF8(t *testing.T) {
 
 // TestCanceledContext checks that an operation with a canceled context does not start, and that
 // cancellation discards a Writer's file.
-func TestCanceledContext(t *testing.T) {
+func TestCanceledContext(t *testing.T) { testenv.Virtual(t, testCanceledContext) }
+
+func testCanceledContext(t *testing.T) {
 	c := newCluster(t, 1)
 	ended, cancel := context.WithCancel(c.ctx)
 	cancel()
@@ -543,7 +565,9 @@ func TestCanceledContext(t *testing.T) {
 }
 
 // TestClosedClient checks that all operations of a closed client fail with Canceled.
-func TestClosedClient(t *testing.T) {
+func TestClosedClient(t *testing.T) { testenv.Virtual(t, testClosedClient) }
+
+func testClosedClient(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.WriteFile(c.ctx, "/f", []byte("x")))
 	c.ok(c.client.Close())

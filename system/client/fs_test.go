@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // tree scripts Stat and List for a small namespace, with pages of two entries.
@@ -220,7 +221,9 @@ func TestListErrors(t *testing.T) {
 }
 
 // TestConfigDefaults checks required fields, defaults, and that options override the Config.
-func TestConfigDefaults(t *testing.T) {
+func TestConfigDefaults(t *testing.T) { testenv.Virtual(t, testConfigDefaults) }
+
+func testConfigDefaults(t *testing.T) {
 	for _, env := range []parts.Environment{{}, {Host: host.NewReal()}} {
 		_, err := newClient(Config{}, env)
 		clienttest.WantKind(t, err, dfs.InvalidArgument)

@@ -6,11 +6,14 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestLinksAreFollowed checks that Open follows relative, absolute and chained symbolic links, that
 // loops and dangling links fail, and that Stat does not follow.
-func TestLinksAreFollowed(t *testing.T) {
+func TestLinksAreFollowed(t *testing.T) { testenv.Virtual(t, testLinksAreFollowed) }
+
+func testLinksAreFollowed(t *testing.T) {
 	c := newCluster(t, 1)
 	c.ok(c.client.Mkdir(c.ctx, "/a/b", client.WithParents()))
 	c.ok(c.client.WriteFile(c.ctx, "/a/file", []byte("content")))
@@ -54,7 +57,9 @@ func TestLinksAreFollowed(t *testing.T) {
 }
 
 // TestReplace checks that Rename with WithIfVersion replaces only that version.
-func TestReplace(t *testing.T) {
+func TestReplace(t *testing.T) { testenv.Virtual(t, testReplace) }
+
+func testReplace(t *testing.T) {
 	c := newCluster(t, 1)
 	for _, w := range []dfs.WriteType{dfs.WriteCacheThrough, dfs.WriteMustCache} {
 		write := func(p dfs.Path, text string) dfs.FileVersion {

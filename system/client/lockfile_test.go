@@ -10,11 +10,14 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestLockFile checks that exclusive locks exclude each other across clients, and that shared locks
 // do not.
-func TestLockFile(t *testing.T) {
+func TestLockFile(t *testing.T) { testenv.Virtual(t, testLockFile) }
+
+func testLockFile(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
 	_, err := c.client.CreateEmpty(c.ctx, "/f")
@@ -62,7 +65,9 @@ func TestLockFile(t *testing.T) {
 
 // TestLockHolder checks that Holder finds conflicting locks of the same client and of another one,
 // both when the master tracks the locks and when it has delegated them to a client.
-func TestLockHolder(t *testing.T) {
+func TestLockHolder(t *testing.T) { testenv.Virtual(t, testLockHolder) }
+
+func testLockHolder(t *testing.T) {
 	c := newCluster(t, 0)
 	other := c.newClient(c.address)
 	s, err := c.client.CreateEmpty(c.ctx, "/f")

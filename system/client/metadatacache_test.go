@@ -8,17 +8,20 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCachingClientsSeeEveryChange checks that clients with metadata caches see every completed
 // change. A file's modification time counts its changes, and its directory is renamed back and
 // forth.
 func TestCachingClientsSeeEveryChange(t *testing.T) {
-	t.Run("apart", func(t *testing.T) { seeEveryChange(t, newCluster(t, 0), nil) })
-	t.Run("shared transport", func(t *testing.T) {
+	testenv.RunVirtual(t, "apart", func(t *testing.T) { seeEveryChange(t, newCluster(t, 0), nil) })
+	testenv.RunVirtual(t, "shared transport", func(t *testing.T) {
 		c := newCluster(t, 0)
 		seeEveryChange(t, c, c.client)
 	})
@@ -47,42 +50,48 @@ func seeEveryChange(t *testing.T, c *cluster, transport *client.Client) {
 	}
 
 	var least [files]atomic.Int64
-	var moves, checked atomic.Int64 // moves is twice the number of renames, plus one during a rename
-	var moving sync.RWMutex
+	var moves, checked atomic.Int64        // moves is twice the number of renames, plus one during a rename
+	moving := semaphore.NewWeighted(files) // A wait for a sync.RWMutex would stop the clock.
 	var all sync.WaitGroup
-	end := time.Now().Add(2 * time.Second)
+
+	// All goroutines pause for whole milliseconds, so that several wake up together and race.
+	end := time.Now().Add(500 * time.Millisecond)
 	for i := range files {
 		all.Go(func() {
 			for n := int64(1); time.Now().Before(end); n++ {
-				moving.RLock()
+				c.ok(moving.Acquire(c.ctx, 1))
 				err := clients[i%3].SetAttr(c.ctx, string(file(moves.Load()/2, i)),
 					client.Attributes{ModTime: new(time.Unix(n, 0))})
 				least[i].Store(n)
-				moving.RUnlock()
+				moving.Release(1)
 				if err != nil {
 					t.Error(err)
 				}
-				time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond)
+				time.Sleep(time.Duration(1+rand.IntN(3)) * time.Millisecond)
 			}
 		})
 	}
 
 	all.Go(func() {
 		for time.Now().Before(end) {
-			time.Sleep(30 * time.Millisecond)
-			moving.Lock()
+			time.Sleep(10 * time.Millisecond)
+			c.ok(moving.Acquire(c.ctx, files))
 			n := moves.Add(1) / 2
 			if err := clients[0].Rename(c.ctx, string(dirs[n%2]), string(dirs[(n+1)%2])); err != nil {
 				t.Error(err)
 			}
 			moves.Add(1)
-			moving.Unlock()
+			moving.Release(files)
 		}
 	})
 
 	for _, cl := range clients {
 		all.Go(func() {
-			for time.Now().Before(end) {
+			for n := 1; time.Now().Before(end); n++ {
+				if n%5 == 0 {
+					time.Sleep(time.Millisecond)
+				}
+
 				i := rand.IntN(files)
 				before, want := moves.Load(), least[i].Load()
 				s, err := cl.Stat(c.ctx, string(file(before/2, i)))

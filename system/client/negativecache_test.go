@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -24,10 +25,11 @@ func (c *cluster) asMount(user string) *client.Client {
 	})
 
 	fuseclient.For(cl).OnInvalidate(func(dfs.Path, bool) {})
-	for cl.Stats().MetadataCacheHits == 0 { // Wait for a lease.
+	testenv.Until(c.t, "the client has a lease", func() bool {
 		_, err := cl.Stat(c.ctx, "/")
 		c.ok(err)
-	}
+		return cl.Stats().MetadataCacheHits > 0
+	})
 	return cl
 }
 
@@ -49,7 +51,9 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 
 // TestNegativeCache checks that a name is visible immediately, however it is created. It also
 // checks that a client keeps its filter of the names in a directory when it adds a name itself.
-func TestNegativeCache(t *testing.T) {
+func TestNegativeCache(t *testing.T) { testenv.Virtual(t, testNegativeCache) }
+
+func testNegativeCache(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("root")
 	create := func(cl *client.Client, p dfs.Path) error {
@@ -116,7 +120,9 @@ func TestNegativeCache(t *testing.T) {
 // TestNoFilterIsGiven checks that a client gets no negative-cache filter for a directory that it
 // may not read, and none that hides entries which were never listed from the under store. It also
 // checks that a lookup returns PermissionDenied after search permission is revoked.
-func TestNoFilterIsGiven(t *testing.T) {
+func TestNoFilterIsGiven(t *testing.T) { testenv.Virtual(t, testNoFilterIsGiven) }
+
+func testNoFilterIsGiven(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("ann")
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
@@ -151,6 +157,10 @@ func TestNoFilterIsGiven(t *testing.T) {
 // TestConcurrentCreatesAreVisible checks that clients with negative caches see each other's
 // completed creates.
 func TestConcurrentCreatesAreVisible(t *testing.T) {
+	testenv.Virtual(t, testConcurrentCreatesAreVisible)
+}
+
+func testConcurrentCreatesAreVisible(t *testing.T) {
 	c := newCluster(t, 0)
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
 

@@ -10,21 +10,50 @@ import (
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
-// lateClock is a real host whose clock can run behind.
-type lateClock struct {
+// diskClock is a host whose clock stands at a chosen distance from the timestamp of a real file.
+type diskClock struct {
 	*host.Real
-	behind atomic.Int64
+	now atomic.Int64
 }
 
-func (c *lateClock) Now() time.Time { return c.Real.Now().Add(-time.Duration(c.behind.Load())) }
+func (c *diskClock) Now() time.Time { return time.Unix(0, c.now.Load()) }
+
+// setAge sets the clock so that the last change of a file has the given age.
+func (c *diskClock) setAge(t *testing.T, path string, age time.Duration) {
+	c.now.Store(changeTime(t, path) + int64(age))
+}
+
+func changeTime(t *testing.T, path string) int64 {
+	info, err := os.Stat(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stamp, _ := host.StampOf(info)
+	return stamp.Changed
+}
+
+// rewrite writes a file until its timestamp has changed, which takes a tick of the kernel.
+func rewrite(t *testing.T, path string, data []byte) {
+	for before := changeTime(t, path); changeTime(t, path) == before; {
+		if err := os.WriteFile(path, data, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// settled exceeds the granularity of file timestamps.
+const settled = 30 * time.Millisecond
 
 // TestVerifiedSet checks that a file qualifies for passthrough only once all chunks are verified,
 // and only while it is unchanged.
-func TestVerifiedSet(t *testing.T) {
+func TestVerifiedSet(t *testing.T) { testenv.Virtual(t, testVerifiedSet) }
+
+func testVerifiedSet(t *testing.T) {
 	const size = 3<<20 + 5
-	clock := &lateClock{Real: host.NewReal()}
+	clock := &diskClock{Real: host.NewReal()}
 	c, cl, _, data := localFile(t, clock, t.Context(), size, 2<<20)
 	path := c.workers[0].here(&pb.LocalRead{}).Path
 	verified := &fuseclient.VerifiedSet{}
@@ -48,11 +77,10 @@ func TestVerifiedSet(t *testing.T) {
 		}
 	}
 
-	clock.behind.Store(int64(time.Hour)) // Make the file's last change look recent.
+	clock.setAge(t, path, 0)
 	read(0, size)
 	whole(false, "read within a tick of its last change")
-	clock.behind.Store(0)
-	time.Sleep(30 * time.Millisecond) // Wait out the granularity of file timestamps.
+	clock.setAge(t, path, settled)
 
 	reopen := func() {
 		_ = f.Close()
@@ -71,11 +99,9 @@ func TestVerifiedSet(t *testing.T) {
 	whole(true, "fully read")
 
 	data[100]++ // Corrupt the cache file.
-	if err := os.WriteFile(path, data, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	rewrite(t, path, data)
 	data[100]--
-	time.Sleep(30 * time.Millisecond)
+	clock.setAge(t, path, settled)
 	reopen()
 	read(0, size) // The corrupt chunk is read from the worker over gRPC instead.
 	whole(false, "modified, with a corrupt chunk")
@@ -90,11 +116,8 @@ func TestVerifiedSet(t *testing.T) {
 		{"refused", &pb.UpdateBackingFileResponse{Path: path}, false},
 		{"accepted", &pb.UpdateBackingFileResponse{Path: path, Accepted: true}, true},
 	} {
-		if err := os.WriteFile(path, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-
-		time.Sleep(30 * time.Millisecond)
+		rewrite(t, path, data)
+		clock.setAge(t, path, settled)
 		reopen()
 		read(0, size)
 		c.workers[0].with(func() {
@@ -108,8 +131,11 @@ func TestVerifiedSet(t *testing.T) {
 
 // TestBackingFileRequests checks the requests that AdoptBackingFile and CloseBackingFile send, and
 // that adopting or acquiring fails if the worker that owns the file is unknown or down.
-func TestBackingFileRequests(t *testing.T) {
-	c, cl, f, _ := localFile(t, host.NewReal(), t.Context(), 1<<20, 1<<20)
+func TestBackingFileRequests(t *testing.T) { testenv.Virtual(t, testBackingFileRequests) }
+
+func testBackingFileRequests(t *testing.T) {
+	clock := &diskClock{Real: host.NewReal()}
+	c, cl, f, _ := localFile(t, clock, t.Context(), 1<<20, 1<<20)
 	status := f.Status()
 	verified := &fuseclient.VerifiedSet{}
 	if fuseclient.For(cl).AdoptBackingFile(t.Context(), status, verified) ||
@@ -117,21 +143,13 @@ func TestBackingFileRequests(t *testing.T) {
 		t.Error("a file without a known holder was adopted or acquired")
 	}
 
-	// Verification counts only once the cache file's last change is old enough, so retry.
-	for deadline := time.Now().Add(10 * time.Second); ; {
-		f, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		_, err = io.Copy(io.Discard, io.NewSectionReader(f, 0, 1<<20))
-		_ = f.Close()
-		if _, _, ok := verified.Whole(); ok {
-			break
-		}
-		if err != nil || time.Now().After(deadline) {
-			t.Fatal("the file is never fully verified", err)
-		}
+	clock.setAge(t, c.workers[0].here(&pb.LocalRead{}).Path, settled)
+	verifying, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
+	c.ok(err)
+	_, err = io.Copy(io.Discard, io.NewSectionReader(verifying, 0, 1<<20))
+	_ = verifying.Close()
+	if _, _, ok := verified.Whole(); !ok {
+		t.Fatal("the file is not fully verified", err)
 	}
 
 	var asked []*pb.UpdateBackingFileRequest

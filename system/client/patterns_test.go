@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // remoteFile returns an open file of one block, for which short-circuit reads are not available.
@@ -34,7 +35,9 @@ func remoteFile(t *testing.T, workers, size int) (*cluster, *client.File, []byte
 
 // TestPatterns checks that nearly sequential reads need few requests, and that random reads fetch
 // little extra.
-func TestPatterns(t *testing.T) {
+func TestPatterns(t *testing.T) { testenv.Virtual(t, testPatterns) }
+
+func testPatterns(t *testing.T) {
 	const size, length = 4 << 20, 4096
 	random := rand.New(rand.NewPCG(1, 1))
 	for name, tt := range map[string]struct {
@@ -72,7 +75,9 @@ func TestPatterns(t *testing.T) {
 }
 
 // TestPatternEnds checks sequential ReadAt calls across block boundaries and the end of the file.
-func TestPatternEnds(t *testing.T) {
+func TestPatternEnds(t *testing.T) { testenv.Virtual(t, testPatternEnds) }
+
+func testPatternEnds(t *testing.T) {
 	c := newCluster(t, 2)
 	data := content(6, 3<<20+1000)
 	if err := c.client.WriteFile(c.ctx, "/f", data, client.WithBlockSize(1<<20)); err != nil {
@@ -99,7 +104,9 @@ func TestPatternEnds(t *testing.T) {
 }
 
 // TestPatternReleasesStream checks that no stream stays open after the last read.
-func TestPatternReleasesStream(t *testing.T) {
+func TestPatternReleasesStream(t *testing.T) { testenv.Virtual(t, testPatternReleasesStream) }
+
+func testPatternReleasesStream(t *testing.T) {
 	c, f, _ := remoteFile(t, 1, 100_000)
 	p := make([]byte, 1000)
 	held := 0
@@ -119,7 +126,9 @@ func TestPatternReleasesStream(t *testing.T) {
 
 // TestPatternUnderFaults checks that ReadAt calls return correct data despite corrupt chunks and
 // broken streams.
-func TestPatternUnderFaults(t *testing.T) {
+func TestPatternUnderFaults(t *testing.T) { testenv.Virtual(t, testPatternUnderFaults) }
+
+func testPatternUnderFaults(t *testing.T) {
 	c, f, data := remoteFile(t, 2, 2<<20)
 	p := make([]byte, 4096)
 	for i := range 400 {
@@ -147,7 +156,9 @@ func TestPatternUnderFaults(t *testing.T) {
 }
 
 // TestPatternsOfMany checks concurrent readers with interleaved and separate ranges.
-func TestPatternsOfMany(t *testing.T) {
+func TestPatternsOfMany(t *testing.T) { testenv.Virtual(t, testPatternsOfMany) }
+
+func testPatternsOfMany(t *testing.T) {
 	_, f, data := remoteFile(t, 1, 4<<20)
 	var wg sync.WaitGroup
 	for reader := range 8 {
@@ -170,7 +181,9 @@ func TestPatternsOfMany(t *testing.T) {
 
 // TestPatternContext checks that a prefetched read ends with its own context, and that later reads
 // work.
-func TestPatternContext(t *testing.T) {
+func TestPatternContext(t *testing.T) { testenv.Virtual(t, testPatternContext) }
+
+func testPatternContext(t *testing.T) {
 	c, f, data := remoteFile(t, 1, 1<<20)
 	w := c.workers[0]
 	p := make([]byte, 1000)

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // randomRanges returns unordered, overlapping ranges, including empty ones and ones beyond the end.
@@ -71,7 +72,9 @@ func replicated(t *testing.T) (*cluster, []byte) {
 }
 
 // TestReadRanges checks that ReadRanges sends one request per worker.
-func TestReadRanges(t *testing.T) {
+func TestReadRanges(t *testing.T) { testenv.Virtual(t, testReadRanges) }
+
+func testReadRanges(t *testing.T) {
 	c := newCluster(t, 3)
 	data := content(1, 9<<20+5)
 	r := rand.New(rand.NewPCG(1, 2))
@@ -92,7 +95,9 @@ func TestReadRanges(t *testing.T) {
 }
 
 // TestReadRangesLocal checks that local ranges need no Read request.
-func TestReadRangesLocal(t *testing.T) {
+func TestReadRangesLocal(t *testing.T) { testenv.Virtual(t, testReadRangesLocal) }
+
+func testReadRangesLocal(t *testing.T) {
 	c, _, f, data := localFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
 	c.readsRanges(f, data, randomRanges(rand.New(rand.NewPCG(1, 2)), 30, len(data), 300_000))
 	if requests, _, _ := c.served(); requests != 0 {
@@ -101,7 +106,9 @@ func TestReadRangesLocal(t *testing.T) {
 }
 
 // TestReadRangesRefused checks the error kinds, and that N is zero after an error.
-func TestReadRangesRefused(t *testing.T) {
+func TestReadRangesRefused(t *testing.T) { testenv.Virtual(t, testReadRangesRefused) }
+
+func testReadRangesRefused(t *testing.T) {
 	c, f, _ := remoteFile(t, 1, 100)
 	c.ok(f.ReadRanges(c.ctx, nil))
 	ranges := []client.Range{{Data: make([]byte, 5), N: 5}, {Offset: -1}}
@@ -121,7 +128,9 @@ func TestReadRangesRefused(t *testing.T) {
 // TestReadRangesOfOneVersion checks ReadRanges after the file was replaced and a block of the old
 // version was evicted. A File that has not yet returned data must read all ranges from the new
 // version, and one that has must return Stale.
-func TestReadRangesOfOneVersion(t *testing.T) {
+func TestReadRangesOfOneVersion(t *testing.T) { testenv.Virtual(t, testReadRangesOfOneVersion) }
+
+func testReadRangesOfOneVersion(t *testing.T) {
 	c := newCluster(t, 1)
 	through := client.WithWriteType(dfs.WriteCacheThrough)
 	first, second := content(1, 2*blockBytes), content(2, 2*blockBytes-9)
@@ -162,7 +171,9 @@ func (c *cluster) readsLong(method string, data []byte) client.Stats {
 
 // TestReplicasInParallel checks that long reads use both replicas concurrently and fetch each byte
 // once.
-func TestReplicasInParallel(t *testing.T) {
+func TestReplicasInParallel(t *testing.T) { testenv.Virtual(t, testReplicasInParallel) }
+
+func testReplicasInParallel(t *testing.T) {
 	c, data := replicated(t)
 	for method := range longReads {
 		var asked sync.WaitGroup
@@ -178,7 +189,9 @@ func TestReplicasInParallel(t *testing.T) {
 }
 
 // TestReplicaFails checks that a striped read continues on the other replica if either one fails.
-func TestReplicaFails(t *testing.T) {
+func TestReplicaFails(t *testing.T) { testenv.Virtual(t, testReplicaFails) }
+
+func testReplicaFails(t *testing.T) {
 	c, data := replicated(t)
 	for method := range longReads {
 		for _, w := range c.workers {
@@ -201,7 +214,9 @@ func TestReplicaFails(t *testing.T) {
 
 // TestReplicasOfPersisted checks that a striped read of an uncached file uses no more workers than
 // the file's minimum replication, since each of them fetches the block from the under store.
-func TestReplicasOfPersisted(t *testing.T) {
+func TestReplicasOfPersisted(t *testing.T) { testenv.Virtual(t, testReplicasOfPersisted) }
+
+func testReplicasOfPersisted(t *testing.T) {
 	data := content(4, 16<<20)
 	for least, want := range []int{1, 1, 2} {
 		c := newCluster(t, 3)
@@ -217,7 +232,9 @@ func TestReplicasOfPersisted(t *testing.T) {
 }
 
 // TestReadRangesConcurrent checks concurrent ReadRanges calls alongside a sequential reader.
-func TestReadRangesConcurrent(t *testing.T) {
+func TestReadRangesConcurrent(t *testing.T) { testenv.Virtual(t, testReadRangesConcurrent) }
+
+func testReadRangesConcurrent(t *testing.T) {
 	c, data := replicated(t)
 	f := c.opens(c.client)
 	var wg sync.WaitGroup
@@ -242,7 +259,9 @@ func TestReadRangesConcurrent(t *testing.T) {
 }
 
 // TestReadRangesCanceled checks that cancellation ends requests and does not count as a failover.
-func TestReadRangesCanceled(t *testing.T) {
+func TestReadRangesCanceled(t *testing.T) { testenv.Virtual(t, testReadRangesCanceled) }
+
+func testReadRangesCanceled(t *testing.T) {
 	c, f, data := remoteFile(t, 1, 1000)
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
@@ -260,7 +279,9 @@ func TestReadRangesCanceled(t *testing.T) {
 
 // TestReadRangesStayTogether checks that a failed worker's ranges move to the other replica in one
 // request.
-func TestReadRangesStayTogether(t *testing.T) {
+func TestReadRangesStayTogether(t *testing.T) { testenv.Virtual(t, testReadRangesStayTogether) }
+
+func testReadRangesStayTogether(t *testing.T) {
 	c, data := replicated(t)
 	w := c.workers[0]
 	w.with(func() { w.fault = func(w *memWorker, _ string) error { return errDying(w) } })
@@ -271,7 +292,9 @@ func TestReadRangesStayTogether(t *testing.T) {
 }
 
 // TestReplicaHangs checks that a long read fails over from a replica that hangs.
-func TestReplicaHangs(t *testing.T) {
+func TestReplicaHangs(t *testing.T) { testenv.Virtual(t, testReplicaHangs) }
+
+func testReplicaHangs(t *testing.T) {
 	c, data := replicated(t)
 	w := c.workers[1]
 	w.with(func() { w.stall = func() { <-t.Context().Done() } })
@@ -286,7 +309,9 @@ func TestReplicaHangs(t *testing.T) {
 
 // TestStripedReadAt checks that a striped ReadAt returns io.EOF at the end, and only a contiguous
 // prefix after an error.
-func TestStripedReadAt(t *testing.T) {
+func TestStripedReadAt(t *testing.T) { testenv.Virtual(t, testStripedReadAt) }
+
+func testStripedReadAt(t *testing.T) {
 	const offset = 12345
 	c, data := replicated(t)
 	f := c.opens(c.client)

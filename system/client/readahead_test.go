@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func (c *cluster) withBuffers(bytes int64) *client.Client {
@@ -22,7 +23,9 @@ func (c *cluster) withBuffers(bytes int64) *client.Client {
 
 // TestBuffersAreShared checks that the total readahead of many open files stays within
 // Config.ReadBufferBytes.
-func TestBuffersAreShared(t *testing.T) {
+func TestBuffersAreShared(t *testing.T) { testenv.Virtual(t, testBuffersAreShared) }
+
+func testBuffersAreShared(t *testing.T) {
 	const limit, files = 2 << 20, 20
 	c, _, _ := remoteFile(t, 1, 4<<20)
 	cl := c.withBuffers(limit)
@@ -40,7 +43,9 @@ func TestBuffersAreShared(t *testing.T) {
 }
 
 // TestBuffersOfPatterns checks that the readahead of ReadAt counts toward Config.ReadBufferBytes.
-func TestBuffersOfPatterns(t *testing.T) {
+func TestBuffersOfPatterns(t *testing.T) { testenv.Virtual(t, testBuffersOfPatterns) }
+
+func testBuffersOfPatterns(t *testing.T) {
 	c, _, _ := remoteFile(t, 1, 1<<20)
 	for limit, want := range map[int64]int64{199: 0, 200: 200} {
 		cl := c.withBuffers(limit)
@@ -63,7 +68,9 @@ func TestBuffersOfPatterns(t *testing.T) {
 
 // TestBuffersModel checks that files that compete for readahead memory return correct data, and
 // release all of that memory on Close.
-func TestBuffersModel(t *testing.T) {
+func TestBuffersModel(t *testing.T) { testenv.Virtual(t, testBuffersModel) }
+
+func testBuffersModel(t *testing.T) {
 	c, data := replicated(t)
 	r := rand.New(rand.NewPCG(3, 4))
 	buf := make([]byte, 16<<20)
@@ -97,7 +104,9 @@ func TestBuffersModel(t *testing.T) {
 
 // TestBuffersAfterFailure checks that a failed read releases its readahead buffers and can be
 // retried.
-func TestBuffersAfterFailure(t *testing.T) {
+func TestBuffersAfterFailure(t *testing.T) { testenv.Virtual(t, testBuffersAfterFailure) }
+
+func testBuffersAfterFailure(t *testing.T) {
 	c, data := replicated(t)
 	damage := func(chunks int) {
 		for _, w := range c.workers {
@@ -121,7 +130,9 @@ func TestBuffersAfterFailure(t *testing.T) {
 }
 
 // TestBuffersOfWriters checks that Stats counts the data that a Writer keeps for resending.
-func TestBuffersOfWriters(t *testing.T) {
+func TestBuffersOfWriters(t *testing.T) { testenv.Virtual(t, testBuffersOfWriters) }
+
+func testBuffersOfWriters(t *testing.T) {
 	c := newCluster(t, 1)
 	w, err := c.client.Create(c.ctx, "/f")
 	c.ok(err)

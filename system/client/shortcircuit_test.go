@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 const localChunk = 64 << 10
@@ -57,7 +58,9 @@ func localFile(
 }
 
 // TestShortCircuitClose checks that a cache file that is opened during Close is not leaked.
-func TestShortCircuitClose(t *testing.T) {
+func TestShortCircuitClose(t *testing.T) { testenv.Virtual(t, testShortCircuitClose) }
+
+func testShortCircuitClose(t *testing.T) {
 	c, cl, f, data := localFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
 	tell := c.workers[0].here
 	var asked atomic.Int32
@@ -80,7 +83,9 @@ func TestShortCircuitClose(t *testing.T) {
 }
 
 // TestShortCircuitCancel checks that short-circuit reads end with their context.
-func TestShortCircuitCancel(t *testing.T) {
+func TestShortCircuitCancel(t *testing.T) { testenv.Virtual(t, testShortCircuitCancel) }
+
+func testShortCircuitCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	_, _, f, data := localFile(t, host.NewReal(), ctx, 8<<20, 8<<20)
 	p := make([]byte, 10)
@@ -132,7 +137,9 @@ func (f slowFile) ReadAt(p []byte, offset int64) (int, error) {
 
 // TestShortCircuitConcurrent checks that readers of different extents do not close each other's
 // files.
-func TestShortCircuitConcurrent(t *testing.T) {
+func TestShortCircuitConcurrent(t *testing.T) { testenv.Virtual(t, testShortCircuitConcurrent) }
+
+func testShortCircuitConcurrent(t *testing.T) {
 	d := &slowDisk{Real: host.NewReal(), during: func(int64) {}}
 	_, cl, f, data := localFile(t, d, t.Context(), 1<<20, 256<<10)
 	var once sync.Once
@@ -161,6 +168,10 @@ func TestShortCircuitConcurrent(t *testing.T) {
 
 // TestShortCircuitInvalidExtents checks that an inconsistent extent causes a fallback to streaming.
 func TestShortCircuitInvalidExtents(t *testing.T) {
+	testenv.Virtual(t, testShortCircuitInvalidExtents)
+}
+
+func testShortCircuitInvalidExtents(t *testing.T) {
 	c, cl, _, data := localFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
 	tell := c.workers[0].here
 	for name, change := range map[string]func(*pb.LocalExtent){

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // smallFiles is a set of small files that a client has in its metadata cache and can read locally.
@@ -51,11 +52,13 @@ func newSmallFiles(t *testing.T) *smallFiles {
 			client.WithWriteType(dfs.WriteCacheThrough)))
 
 		s.files = append(s.files, nil)
-		for before := s.reader.Stats().MetadataCacheHits; s.reader.Stats().MetadataCacheHits == before; {
+		before := s.reader.Stats().MetadataCacheHits
+		testenv.Until(t, "the status is cached", func() bool {
 			var err error
 			s.files[i], err = s.reader.Stat(s.ctx, string(path))
 			s.ok(err)
-		}
+			return s.reader.Stats().MetadataCacheHits > before
+		})
 
 		id := uint64(s.files[i].ID)
 		s.ok(os.WriteFile(s.extent(id).Path, content(id, smallFileBytes), 0o600))
@@ -103,7 +106,9 @@ func (s *smallFiles) readUntilBatched() int {
 
 // TestReadSmallFile checks that ReadSmallFile succeeds only after the client has found a worker on
 // its machine and reads small files at a high rate. It must never return damaged or outdated data.
-func TestReadSmallFile(t *testing.T) {
+func TestReadSmallFile(t *testing.T) { testenv.Virtual(t, testReadSmallFile) }
+
+func testReadSmallFile(t *testing.T) {
 	s := newSmallFiles(t)
 	if s.readUntilBatched() >= 0 || s.workers[0].speculativeCalls.Load() > 0 {
 		t.Fatal("a lookup was sent to a worker that is not known to be local")
@@ -138,7 +143,9 @@ func TestReadSmallFile(t *testing.T) {
 // TestReadSmallFileBatch checks that a single OpenLocal call looks up all upcoming files that the
 // caller lists. Empty, large and unpersisted files, and those with invalid extents, must not be
 // read.
-func TestReadSmallFileBatch(t *testing.T) {
+func TestReadSmallFileBatch(t *testing.T) { testenv.Virtual(t, testReadSmallFileBatch) }
+
+func testReadSmallFileBatch(t *testing.T) {
 	s := newSmallFiles(t)
 	s.corrupt = make(map[uint64]func(*pb.LocalExtent))
 

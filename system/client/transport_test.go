@@ -6,11 +6,14 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestSharedTransport checks that clients on a shared transport keep their identities, can be
 // closed separately, and close with the transport.
-func TestSharedTransport(t *testing.T) {
+func TestSharedTransport(t *testing.T) { testenv.Virtual(t, testSharedTransport) }
+
+func testSharedTransport(t *testing.T) {
 	c := newCluster(t, 1)
 	transport := c.newClient(c.address)
 	root := c.newClientFor(hostclient.Config{

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 var allWriteTypes = []dfs.WriteType{dfs.WriteMustCache, dfs.WriteAsyncThrough, dfs.WriteThrough, dfs.WriteCacheThrough}
@@ -53,8 +54,7 @@ func (c *cluster) released(fs *client.Client) {
 func TestStalledUploadGoesElsewhere(t *testing.T) {
 	for _, writeType := range allWriteTypes {
 		for _, event := range []string{"write", "commit"} {
-			t.Run(fmt.Sprintf("%v/%s", writeType, event), func(t *testing.T) {
-				t.Parallel()
+			testenv.RunVirtual(t, fmt.Sprintf("%v/%s", writeType, event), func(t *testing.T) {
 				c := newCluster(t, 3)
 				var left atomic.Int32
 				left.Store(1)
@@ -81,8 +81,7 @@ func TestStalledUploadGoesElsewhere(t *testing.T) {
 // message says what to do.
 func TestAllWorkersStall(t *testing.T) {
 	for _, event := range []string{"write", "commit"} {
-		t.Run(event, func(t *testing.T) {
-			t.Parallel()
+		testenv.RunVirtual(t, event, func(t *testing.T) {
 			c := newCluster(t, 2)
 			var left atomic.Int32
 			left.Store(1 << 30)
@@ -105,7 +104,9 @@ func TestAllWorkersStall(t *testing.T) {
 }
 
 // TestStallsAreFew checks that a write does not wait for each of many hanging workers.
-func TestStallsAreFew(t *testing.T) {
+func TestStallsAreFew(t *testing.T) { testenv.Virtual(t, testStallsAreFew) }
+
+func testStallsAreFew(t *testing.T) {
 	c := newCluster(t, 9)
 	var left atomic.Int32
 	left.Store(1 << 30)
@@ -122,7 +123,9 @@ func TestStallsAreFew(t *testing.T) {
 
 // TestFlowControlStall checks failover from a worker that stops reading, which blocks the writer in
 // flow control.
-func TestFlowControlStall(t *testing.T) {
+func TestFlowControlStall(t *testing.T) { testenv.Virtual(t, testFlowControlStall) }
+
+func testFlowControlStall(t *testing.T) {
 	c := newCluster(t, 2)
 	var left atomic.Int32
 	left.Store(1)
@@ -138,7 +141,9 @@ func TestFlowControlStall(t *testing.T) {
 
 // TestSlowCommitInUnderStore checks that a slow commit in the under store causes no failover, even
 // if it takes longer than a worker may take to accept a chunk.
-func TestSlowCommitInUnderStore(t *testing.T) {
+func TestSlowCommitInUnderStore(t *testing.T) { testenv.Virtual(t, testSlowCommitInUnderStore) }
+
+func testSlowCommitInUnderStore(t *testing.T) {
 	c := newCluster(t, 1)
 	c.workers[0].with(func() {
 		c.workers[0].hold = func(event string) {
@@ -160,8 +165,7 @@ func TestSlowCommitInUnderStore(t *testing.T) {
 func TestWorkersThatAlwaysFail(t *testing.T) {
 	for _, kind := range []dfs.Kind{dfs.Unavailable, dfs.ResourceExhausted, dfs.NoSpace, dfs.Corrupted} {
 		for _, event := range []string{"write", "commit"} {
-			t.Run(fmt.Sprintf("%v/%s", kind, event), func(t *testing.T) {
-				t.Parallel()
+			testenv.RunVirtual(t, fmt.Sprintf("%v/%s", kind, event), func(t *testing.T) {
 				c := newCluster(t, 2)
 				var attempts atomic.Int32
 				for _, w := range c.workers {
@@ -192,7 +196,9 @@ func TestWorkersThatAlwaysFail(t *testing.T) {
 }
 
 // TestPermanentWriteErrors checks that errors that every worker would return cause no failover.
-func TestPermanentWriteErrors(t *testing.T) {
+func TestPermanentWriteErrors(t *testing.T) { testenv.Virtual(t, testPermanentWriteErrors) }
+
+func testPermanentWriteErrors(t *testing.T) {
 	for _, kind := range []dfs.Kind{
 		dfs.UnderStore, dfs.PermissionDenied, dfs.InvalidArgument, dfs.ReadOnly, dfs.Stale,
 	} {
@@ -217,6 +223,10 @@ func TestPermanentWriteErrors(t *testing.T) {
 // TestFailureBeyondReplayBuffer checks that a write fails, and leaks no memory, if its worker dies
 // after more data was sent than the client keeps for resending.
 func TestFailureBeyondReplayBuffer(t *testing.T) {
+	testenv.Virtual(t, testFailureBeyondReplayBuffer)
+}
+
+func testFailureBeyondReplayBuffer(t *testing.T) {
 	c := newCluster(t, 2)
 	const size = blockio.MaxReplayBytesPerUpload + 4<<20
 	for _, w := range c.workers {
@@ -264,7 +274,9 @@ func TestFailureBeyondReplayBuffer(t *testing.T) {
 
 // TestCopiesNeedWorkers checks that a write with too few workers for its replicas fails, unless one
 // joins in time.
-func TestCopiesNeedWorkers(t *testing.T) {
+func TestCopiesNeedWorkers(t *testing.T) { testenv.Virtual(t, testCopiesNeedWorkers) }
+
+func testCopiesNeedWorkers(t *testing.T) {
 	c := newCluster(t, 1)
 	fs := c.withTimeout(300*time.Millisecond, c.address)
 	twice := []client.CreateOption{client.WithWriteType(dfs.WriteAsyncThrough), client.WithDurableReplicas(2)}
@@ -290,7 +302,7 @@ func TestCopiesNeedWorkers(t *testing.T) {
 // failed workers must not be reported as locations.
 func TestSideCopiesAreOptional(t *testing.T) {
 	for name, hang := range map[string]bool{"fails": false, "hangs": true} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			c := newCluster(t, 3)
 			var main atomic.Pointer[memWorker]
 			release := make(chan struct{})
@@ -343,7 +355,9 @@ func TestSideCopiesAreOptional(t *testing.T) {
 
 // TestAbortReleasesBuffers checks that Abort at any point frees the replay buffers and leaves no
 // file.
-func TestAbortReleasesBuffers(t *testing.T) {
+func TestAbortReleasesBuffers(t *testing.T) { testenv.Virtual(t, testAbortReleasesBuffers) }
+
+func testAbortReleasesBuffers(t *testing.T) {
 	c := newCluster(t, 3)
 	for i, writeType := range allWriteTypes {
 		for _, size := range []int{0, 100, 1 << 20, blockBytes + 100, 3 * blockBytes} {
@@ -373,7 +387,9 @@ func TestAbortReleasesBuffers(t *testing.T) {
 }
 
 // TestLengthIsCompared checks that a write fails if the worker reports a different length.
-func TestLengthIsCompared(t *testing.T) {
+func TestLengthIsCompared(t *testing.T) { testenv.Virtual(t, testLengthIsCompared) }
+
+func testLengthIsCompared(t *testing.T) {
 	c := newCluster(t, 1)
 	c.workers[0].with(func() { c.workers[0].miscount = 1 })
 	fs := c.withTimeout(300*time.Millisecond, c.address)
@@ -386,7 +402,9 @@ func TestLengthIsCompared(t *testing.T) {
 
 // TestWriterSeesItsContextEnd checks that cancellation ends a Close that waits for a hanging
 // worker.
-func TestWriterSeesItsContextEnd(t *testing.T) {
+func TestWriterSeesItsContextEnd(t *testing.T) { testenv.Virtual(t, testWriterSeesItsContextEnd) }
+
+func testWriterSeesItsContextEnd(t *testing.T) {
 	c := newCluster(t, 1)
 	var left atomic.Int32
 	left.Store(1 << 30)
@@ -403,7 +421,9 @@ func TestWriterSeesItsContextEnd(t *testing.T) {
 
 // TestPreparedWriteIsLost checks that a write-through goes to another worker if the leader cannot
 // reach the one that has prepared it.
-func TestPreparedWriteIsLost(t *testing.T) {
+func TestPreparedWriteIsLost(t *testing.T) { testenv.Virtual(t, testPreparedWriteIsLost) }
+
+func testPreparedWriteIsLost(t *testing.T) {
 	c := newCluster(t, 2)
 	var cut atomic.Pointer[memWorker]
 	for _, w := range c.workers {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // stuckHealth is a service whose calls ignore their context and block until released.
@@ -46,7 +47,9 @@ func serve(t *testing.T, service grpc_health_v1.HealthServer) (host.Server, grpc
 }
 
 // TestStopDoesNotHang checks that a handler that ignores its context does not block Stop.
-func TestStopDoesNotHang(t *testing.T) {
+func TestStopDoesNotHang(t *testing.T) { testenv.Virtual(t, testStopDoesNotHang) }
+
+func testStopDoesNotHang(t *testing.T) {
 	s := &stuckHealth{began: make(chan struct{}), release: make(chan struct{})}
 	defer close(s.release)
 
@@ -67,7 +70,9 @@ func TestStopDoesNotHang(t *testing.T) {
 }
 
 // TestRequestsHaveDeadlines checks that the server rejects a unary call without a deadline.
-func TestRequestsHaveDeadlines(t *testing.T) {
+func TestRequestsHaveDeadlines(t *testing.T) { testenv.Virtual(t, testRequestsHaveDeadlines) }
+
+func testRequestsHaveDeadlines(t *testing.T) {
 	server, client := serve(t, &stuckHealth{})
 	defer server.Stop(context.Background())
 	_, err := client.Check(context.Background(), &grpc_health_v1.HealthCheckRequest{}, grpc.WaitForReady(true))
@@ -245,7 +250,9 @@ func TestTickerAfterAPause(t *testing.T) {
 }
 
 // TestFreePorts checks that FreePorts returns adjacent free ports below the ephemeral range.
-func TestFreePorts(t *testing.T) {
+func TestFreePorts(t *testing.T) { testenv.Virtual(t, testFreePorts) }
+
+func testFreePorts(t *testing.T) {
 	h := host.NewReal()
 	base, err := hosttest.FreePorts(3)
 	check(t, err, nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestQueueCloseReleases checks that Close wakes all blocked senders and receivers, and that queued
@@ -93,7 +94,9 @@ func TestMutexIsFifo(t *testing.T) {
 }
 
 // TestSemaphoreMisuse checks that releasing more than was acquired panics.
-func TestSemaphoreMisuse(t *testing.T) {
+func TestSemaphoreMisuse(t *testing.T) { testenv.Virtual(t, testSemaphoreMisuse) }
+
+func testSemaphoreMisuse(t *testing.T) {
 	s := host.NewSemaphore(host.NewReal(), 2)
 	check(t, s.Acquire(context.Background(), 1), nil)
 	func() {

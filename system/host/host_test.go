@@ -9,11 +9,12 @@ import (
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // bothHosts runs body on the real host and on the virtual one.
 func bothHosts(t *testing.T, body func(t *testing.T, h host.Host)) {
-	t.Run("real", func(t *testing.T) { body(t, host.NewReal()) })
+	testenv.RunVirtual(t, "real", func(t *testing.T) { body(t, host.NewReal()) })
 	t.Run("virtual", func(t *testing.T) {
 		v := hosttest.NewVirtual(1)
 		if err := v.Run(func() { body(t, v) }); err != nil {
@@ -253,7 +254,9 @@ func TestVirtualSeesDeadlock(t *testing.T) {
 	}
 }
 
-func TestListenNamesThePort(t *testing.T) {
+func TestListenNamesThePort(t *testing.T) { testenv.Virtual(t, testListenNamesThePort) }
+
+func testListenNamesThePort(t *testing.T) {
 	h := host.NewReal()
 	s, err := h.Listen("127.0.0.1:0")
 	check(t, err, nil)

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // probingHost records probes and controls buggify points.
@@ -19,7 +20,9 @@ func (s *probingHost) Take(path string) bool { return s.take && path == "test pa
 
 // TestProbesAndBuggify checks that probes and buggify points are listed, and have an effect only on
 // a simulated host.
-func TestProbesAndBuggify(t *testing.T) {
+func TestProbesAndBuggify(t *testing.T) { testenv.Virtual(t, testProbesAndBuggify) }
+
+func testProbesAndBuggify(t *testing.T) {
 	state := host.NewProbe("test state")
 	path := host.NewBuggify("test path")
 	if !slices.Contains(host.Probes(), "test state") || !slices.Contains(host.BuggifyPoints(), "test path") ||

@@ -6,10 +6,14 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestReadFileAt checks that ReadFileAt behaves like io.ReaderAt, including at the end of the file.
-func TestReadFileAt(t *testing.T) {
+func TestReadFileAt(t *testing.T) { testenv.Virtual(t, testReadFileAt) }
+
+func testReadFileAt(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	if err := os.WriteFile(path, []byte("0123456789"), 0o600); err != nil {
 		t.Fatal(err)

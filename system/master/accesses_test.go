@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // shiftedHost is a host whose clock can be moved forward.
@@ -21,7 +22,9 @@ func (h shiftedHost) Now() time.Time { return h.Host.Now().Add(time.Duration(h.b
 
 // TestAccesses checks that reads reported by workers and clients appear as access times, but only
 // in statuses that request them.
-func TestAccesses(t *testing.T) {
+func TestAccesses(t *testing.T) { testenv.Virtual(t, testAccesses) }
+
+func testAccesses(t *testing.T) {
 	h := shiftedHost{host.NewReal(), new(atomic.Int64)}
 	r := startRig(t, h)
 	t.Cleanup(r.stop)

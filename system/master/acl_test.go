@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func opACL(p, name, list string) *proto.Operation {
@@ -16,7 +17,9 @@ func opACL(p, name, list string) *proto.Operation {
 }
 
 // TestACLWithoutAKernel checks that the master enforces ACLs for clients that are not FUSE mounts.
-func TestACLWithoutAKernel(t *testing.T) {
+func TestACLWithoutAKernel(t *testing.T) { testenv.Virtual(t, testACLWithoutAKernel) }
+
+func testACLWithoutAKernel(t *testing.T) {
 	const list = "user::rwx,user:ann:rwx,user:bob:--x,group::---,mask::rwx,other::rwx"
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))

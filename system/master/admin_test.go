@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // scriptedJournal is an in-memory journal whose membership, leader and failures the test controls.
@@ -121,7 +122,9 @@ func useJournal(j *scriptedJournal) func(*Config) {
 
 // TestChangeMembership checks that the response reflects added and removed members, and that
 // incomplete requests are rejected.
-func TestChangeMembership(t *testing.T) {
+func TestChangeMembership(t *testing.T) { testenv.Virtual(t, testChangeMembership) }
+
+func testChangeMembership(t *testing.T) {
 	j := &scriptedJournal{}
 	r := newRig(t, useJournal(j))
 
@@ -426,7 +429,9 @@ func TestSoftStateStartsEmpty(t *testing.T) {
 
 // TestGaugesRead checks that every metric can be read, and that those with known values are
 // correct.
-func TestGaugesRead(t *testing.T) {
+func TestGaugesRead(t *testing.T) { testenv.Virtual(t, testGaugesRead) }
+
+func testGaugesRead(t *testing.T) {
 	r := newRig(t)
 	r.must(opSession(1))
 	r.must(opMkdir("/d"))

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fillCommandQueue creates a directory of files on one worker, and fills that worker's command
@@ -99,6 +100,10 @@ func TestFreeAndSilentWorker(t *testing.T) {
 // TestManyStaleUnpersistedFiles checks that a registration can correct more files than the command
 // queue holds.
 func TestManyStaleUnpersistedFiles(t *testing.T) {
+	testenv.Virtual(t, testManyStaleUnpersistedFiles)
+}
+
+func testManyStaleUnpersistedFiles(t *testing.T) {
 	var held []*proto.CachedFile
 	for i := range uint64(25_000) {
 		held = append(held, cachedFile(1<<40+i, 1, true, 0)...)

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -77,7 +78,7 @@ func TestRetryJoinsTheFirstAttempt(t *testing.T) {
 		"rename": func() *proto.Operation { return opRename("/m/f", "/m/g") },
 		"remove": func() *proto.Operation { return opRemove("/m/f", false) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			s := &blockingStore{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
 			r := newRig(t, (*rig)(nil).withBlockingStore(s))
 			r.session = r.must(opSession(3)).Session
@@ -137,7 +138,7 @@ func TestOldVersionIsRemovedFromStore(t *testing.T) {
 	for name, take := range map[string]*proto.Operation{
 		"remove": opRemove("/m/f", false), "rename": opRename("/m/f", "/m/g"),
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			r := newRig(t)
 			r.session = r.must(opSession(3)).Session
 			r.must(opMount("/m", "mem://a", false))
@@ -157,7 +158,9 @@ func TestOldVersionIsRemovedFromStore(t *testing.T) {
 }
 
 // TestTTLSparesOnlyCopies checks that the FREE action of a TTL does not drop unpersisted data.
-func TestTTLSparesOnlyCopies(t *testing.T) {
+func TestTTLSparesOnlyCopies(t *testing.T) { testenv.Virtual(t, testTTLSparesOnlyCopies) }
+
+func testTTLSparesOnlyCopies(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
@@ -184,6 +187,10 @@ func TestTTLSparesOnlyCopies(t *testing.T) {
 // TestStuckFilesDoNotBlockOthers checks that a file is persisted even if it is queued behind more
 // than MaxInFlight files that cannot be persisted.
 func TestStuckFilesDoNotBlockOthers(t *testing.T) {
+	testenv.Virtual(t, testStuckFilesDoNotBlockOthers)
+}
+
+func testStuckFilesDoNotBlockOthers(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
@@ -205,7 +212,9 @@ func TestStuckFilesDoNotBlockOthers(t *testing.T) {
 }
 
 // TestPermissionsOfWalks checks that recursive operations check permissions on every entry.
-func TestPermissionsOfWalks(t *testing.T) {
+func TestPermissionsOfWalks(t *testing.T) { testenv.Virtual(t, testPermissionsOfWalks) }
+
+func testPermissionsOfWalks(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 
@@ -246,7 +255,9 @@ func TestPermissionsOfWalks(t *testing.T) {
 
 // TestIncompleteOperations checks that nil operations and messages, which only in-process callers
 // can send, are rejected.
-func TestIncompleteOperations(t *testing.T) {
+func TestIncompleteOperations(t *testing.T) { testenv.Virtual(t, testIncompleteOperations) }
+
+func testIncompleteOperations(t *testing.T) {
 	r := newRig(t)
 	ops := []*proto.Operation{
 		nil, {}, {Kind: &proto.Operation_CreateFile{}}, {Kind: &proto.Operation_GetStatus{}},
@@ -268,7 +279,9 @@ func TestIncompleteOperations(t *testing.T) {
 	}
 }
 
-func TestLocateBounds(t *testing.T) {
+func TestLocateBounds(t *testing.T) { testenv.Virtual(t, testLocateBounds) }
+
+func testLocateBounds(t *testing.T) {
 	r := newRig(t)
 	s := r.must(opCreate("/f", dfs.WriteMustCache)).Status
 	r.must(opComplete(s, dfs.WriteMustCache, 10, ""))
@@ -329,7 +342,9 @@ func newFlakyRig(t *testing.T) (*rig, *flakyJournal) {
 
 // TestRapidLeadershipChanges checks that exactly one working epoch remains after many rapid
 // leadership changes.
-func TestRapidLeadershipChanges(t *testing.T) {
+func TestRapidLeadershipChanges(t *testing.T) { testenv.Virtual(t, testRapidLeadershipChanges) }
+
+func testRapidLeadershipChanges(t *testing.T) {
 	r, j := newFlakyRig(t)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -365,6 +380,10 @@ func TestRapidLeadershipChanges(t *testing.T) {
 // after the read arrived. The read must fail if the check fails, and honor its deadline if the
 // check hangs.
 func TestReadsWaitForLeadershipCheck(t *testing.T) {
+	testenv.Virtual(t, testReadsWaitForLeadershipCheck)
+}
+
+func testReadsWaitForLeadershipCheck(t *testing.T) {
 	r, j := newFlakyRig(t)
 	began, pass := make(chan struct{}, 100), make(chan struct{})
 	hold := func(ctx context.Context) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeWorker plays a worker that calls the Blocks service over gRPC.
@@ -114,7 +115,9 @@ func opLocate(inode uint64, version, count uint32) *proto.Operation {
 	}
 }
 
-func TestRegistrationAndReports(t *testing.T) {
+func TestRegistrationAndReports(t *testing.T) { testenv.Virtual(t, testRegistrationAndReports) }
+
+func testRegistrationAndReports(t *testing.T) {
 	r := newRig(t)
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
 	if !w.heartbeat(&proto.HeartbeatRequest{}).Register {
@@ -153,7 +156,9 @@ func TestRegistrationAndReports(t *testing.T) {
 
 // TestRegistrationsQueue checks that a worker stays live while the limit on concurrent
 // registrations blocks it, and is admitted when another registration ends.
-func TestRegistrationsQueue(t *testing.T) {
+func TestRegistrationsQueue(t *testing.T) { testenv.Virtual(t, testRegistrationsQueue) }
+
+func testRegistrationsQueue(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 	c := proto.NewBlocksClient(r.serve(t))
 	hello := func(id string) proto.Blocks_RegisterClient {
@@ -190,6 +195,10 @@ func TestRegistrationsQueue(t *testing.T) {
 }
 
 func TestRegistrationWithoutNameIsRefused(t *testing.T) {
+	testenv.Virtual(t, testRegistrationWithoutNameIsRefused)
+}
+
+func testRegistrationWithoutNameIsRefused(t *testing.T) {
 	r := newRig(t)
 	stream, err := proto.NewBlocksClient(r.serve(t)).Register(testContext(t))
 	if err != nil {
@@ -203,7 +212,9 @@ func TestRegistrationWithoutNameIsRefused(t *testing.T) {
 
 // TestAsyncPersist checks that a worker holding a file gets a PERSIST command, and that its result
 // marks the file persisted.
-func TestAsyncPersist(t *testing.T) {
+func TestAsyncPersist(t *testing.T) { testenv.Virtual(t, testAsyncPersist) }
+
+func testAsyncPersist(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
@@ -239,7 +250,9 @@ func TestAsyncPersist(t *testing.T) {
 
 // TestReconcile checks that a reporting worker may evict the unpersisted data of a removed file,
 // but not of an existing one.
-func TestReconcile(t *testing.T) {
+func TestReconcile(t *testing.T) { testenv.Virtual(t, testReconcile) }
+
+func testReconcile(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
@@ -253,7 +266,9 @@ func TestReconcile(t *testing.T) {
 	}
 }
 
-func TestPinAndFreeReachHolders(t *testing.T) {
+func TestPinAndFreeReachHolders(t *testing.T) { testenv.Virtual(t, testPinAndFreeReachHolders) }
+
+func testPinAndFreeReachHolders(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
@@ -296,7 +311,9 @@ func TestLostWorker(t *testing.T) {
 	}, func(c *Config) { c.WorkerLostAfter = 50 * time.Millisecond })
 }
 
-func TestListMountsRedactsSecrets(t *testing.T) {
+func TestListMountsRedactsSecrets(t *testing.T) { testenv.Virtual(t, testListMountsRedactsSecrets) }
+
+func testListMountsRedactsSecrets(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	shown := r.must(&proto.Operation{Kind: &proto.Operation_ListMounts{ListMounts: &proto.ListMounts{}}}).Mounts

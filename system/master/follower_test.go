@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // oneShotLeader returns one read index, and NotLeader after that.
@@ -29,7 +30,9 @@ func (l *oneShotLeader) ReadIndex(context.Context, *proto.ReadIndexRequest) (*pr
 
 // TestFollowerReadIndex checks that a follower serves a read only when its applied index equals the
 // leader's read index, and that it redirects mutations and reads of block locations to the leader.
-func TestFollowerReadIndex(t *testing.T) {
+func TestFollowerReadIndex(t *testing.T) { testenv.Virtual(t, testFollowerReadIndex) }
+
+func testFollowerReadIndex(t *testing.T) {
 	server, err := host.NewReal().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -131,7 +134,9 @@ func TestReadIndexOfANewLeader(t *testing.T) {
 
 // TestLeaderOnlyRequests checks that a deposed master redirects requests instead of serving them
 // from its old state.
-func TestLeaderOnlyRequests(t *testing.T) {
+func TestLeaderOnlyRequests(t *testing.T) { testenv.Virtual(t, testLeaderOnlyRequests) }
+
+func testLeaderOnlyRequests(t *testing.T) {
 	r := newRig(t)
 	r.createFiles(nil, "/f")
 	r.m.leader.Swap(nil).end()

@@ -6,12 +6,17 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestHardLinkSparesForeignObject checks that removing a file's primary link, which moves the
 // file's under-store object to another link's path, does not replace an object that another program
 // has created at that path.
 func TestHardLinkSparesForeignObject(t *testing.T) {
+	testenv.Virtual(t, testHardLinkSparesForeignObject)
+}
+
+func testHardLinkSparesForeignObject(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
@@ -33,6 +38,10 @@ func TestHardLinkSparesForeignObject(t *testing.T) {
 // renames the file with NoReplace. Another program then creates an object at the new path. The test
 // checks that removing the file does not delete that object.
 func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
+	testenv.Virtual(t, testRenamedOverwriteSparesForeignObject)
+}
+
+func testRenamedOverwriteSparesForeignObject(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
@@ -52,6 +61,10 @@ func TestRenamedOverwriteSparesForeignObject(t *testing.T) {
 // version, as used by move and expiry jobs, fails if another program has replaced the under-store
 // object.
 func TestConditionalRemovalSeesForeignChange(t *testing.T) {
+	testenv.Virtual(t, testConditionalRemovalSeesForeignChange)
+}
+
+func testConditionalRemovalSeesForeignChange(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
@@ -95,6 +108,10 @@ func TestPersistLosesRaceForPath(t *testing.T) {
 // TestTreeRemovalSparesForeignObject checks that a recursive removal does not delete another
 // program's under-store object that has the same name as a file that is not persisted yet.
 func TestTreeRemovalSparesForeignObject(t *testing.T) {
+	testenv.Virtual(t, testTreeRemovalSparesForeignObject)
+}
+
+func testTreeRemovalSparesForeignObject(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.must(opList("/m/d"))
@@ -112,6 +129,10 @@ func TestTreeRemovalSparesForeignObject(t *testing.T) {
 // version number of an abandoned overwrite, because a worker may still hold blocks with that
 // number.
 func TestSyncSkipsAbandonedVersion(t *testing.T) {
+	testenv.Virtual(t, testSyncSkipsAbandonedVersion)
+}
+
+func testSyncSkipsAbandonedVersion(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	create := opCreate("/m/f", dfs.WriteMustCache)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/local"
 )
@@ -16,6 +17,10 @@ import (
 // TestUnprovenRenameGrantsNothing checks that another program's object at the target of an
 // interrupted rename does not get the permissions of the source.
 func TestUnprovenRenameGrantsNothing(t *testing.T) {
+	testenv.Virtual(t, testUnprovenRenameGrantsNothing)
+}
+
+func testUnprovenRenameGrantsNothing(t *testing.T) {
 	var r *rig
 	r = newMountedRig(t, interceptFirst(func() {
 		r.mustStore("g", "theirs")
@@ -68,6 +73,10 @@ func (s lostMkdir) Mkdir(ctx context.Context, path string, a ufs.Attributes) err
 // TestResumedMkdirTakesNoEntries checks that a new leader does not give a user the directory that
 // another program has made since the first attempt.
 func TestResumedMkdirTakesNoEntries(t *testing.T) {
+	testenv.Virtual(t, testResumedMkdirTakesNoEntries)
+}
+
+func testResumedMkdirTakesNoEntries(t *testing.T) {
 	reached, pass := make(chan struct{}), make(chan struct{})
 	called := new(atomic.Bool)
 	r, dir := newDirectoryRig(t, func(s ufs.Store) ufs.Store {

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -48,7 +49,7 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 	for name, moved := range map[string]bool{
 		"before the under-store rename": false, "after the under-store rename": true,
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			r := newLinkedRig(t, "/m/f", "/m/g", "/m/h")
 			e := r.m.leader.Load().Evaluator
 			ctx := context.Background()
@@ -87,7 +88,9 @@ func TestSwapOfAnEarlierLeader(t *testing.T) {
 
 // TestRenamePrimaryLink checks renaming a primary link, and renaming another file over one of its
 // links.
-func TestRenamePrimaryLink(t *testing.T) {
+func TestRenamePrimaryLink(t *testing.T) { testenv.Virtual(t, testRenamePrimaryLink) }
+
+func testRenamePrimaryLink(t *testing.T) {
 	r := newLinkedRig(t, "/m/f", "/m/g")
 	r.must(opRename("/m/f", "/m/z"))
 	r.wantLinks("/m/z", "/m/g")
@@ -114,7 +117,9 @@ func (s slowStateMachine) Apply(entries []journal.Entry) []error {
 
 // TestRemoveDuringFirstLink checks the removal of a primary link while the namespace's first hard
 // link is still being applied.
-func TestRemoveDuringFirstLink(t *testing.T) {
+func TestRemoveDuringFirstLink(t *testing.T) { testenv.Virtual(t, testRemoveDuringFirstLink) }
+
+func testRemoveDuringFirstLink(t *testing.T) {
 	late := &atomic.Bool{}
 	r := newMountedRig(t, func(c *Config) {
 		h := c.Host
@@ -139,7 +144,9 @@ func TestRemoveDuringFirstLink(t *testing.T) {
 }
 
 // TestOperationsThroughLinks checks that operations on a file work through any of its links.
-func TestOperationsThroughLinks(t *testing.T) {
+func TestOperationsThroughLinks(t *testing.T) { testenv.Virtual(t, testOperationsThroughLinks) }
+
+func testOperationsThroughLinks(t *testing.T) {
 	r := newLinkedRig(t, "/m/f", "/m/d")
 	id := r.must(opStat("/m/d")).Status.Id
 	mode := uint32(0o600)
@@ -165,7 +172,9 @@ func TestOperationsThroughLinks(t *testing.T) {
 }
 
 // TestRetriedUnlink checks that a retried unlink also returns the file's remaining path.
-func TestRetriedUnlink(t *testing.T) {
+func TestRetriedUnlink(t *testing.T) { testenv.Virtual(t, testRetriedUnlink) }
+
+func testRetriedUnlink(t *testing.T) {
 	r := newLinkedRig(t, "/m/f", "/m/g")
 	for range 2 {
 		op := opRemove("/m/f", false)
@@ -178,7 +187,9 @@ func TestRetriedUnlink(t *testing.T) {
 
 // TestLinksOfVanishedFile checks that a file's links disappear when the under store loses or
 // renames the file, and that its directory can still be removed.
-func TestLinksOfVanishedFile(t *testing.T) {
+func TestLinksOfVanishedFile(t *testing.T) { testenv.Virtual(t, testLinksOfVanishedFile) }
+
+func testLinksOfVanishedFile(t *testing.T) {
 	r := newLinkedRig(t, "/m/f", "/m/g", "/m/h")
 	if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
@@ -216,7 +227,9 @@ func (b sizeLimitedJournal) Propose(ctx context.Context, data []byte) journal.Pe
 
 // TestPurgeOfManyLinks checks that purging directories whose files are hard-linked into many other
 // directories, as in incremental backups, never exceeds the journal's limit on entry size.
-func TestPurgeOfManyLinks(t *testing.T) {
+func TestPurgeOfManyLinks(t *testing.T) { testenv.Virtual(t, testPurgeOfManyLinks) }
+
+func testPurgeOfManyLinks(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow: purges 30,000 links")
 	}
@@ -327,7 +340,7 @@ func TestSwapDuringStoreOutage(t *testing.T) {
 	for name, change := range map[string]func(*rig){"without failover": func(*rig) {}, "with failover": func(r *rig) {
 		r.newEpoch()
 	}} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			r := newLinkedRig(t, "/m/f", "/m/g")
 			r.down.Store(true)
 			ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
@@ -423,7 +436,9 @@ func (unreachableRenamer) Rename(context.Context, string, string, ufs.RenameOpti
 }
 
 // TestFailedSwapReleasesLock checks that a move to another link gives up if it has had no effect.
-func TestFailedSwapReleasesLock(t *testing.T) {
+func TestFailedSwapReleasesLock(t *testing.T) { testenv.Virtual(t, testFailedSwapReleasesLock) }
+
+func testFailedSwapReleasesLock(t *testing.T) {
 	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store {
 		return ufs.Final(unreachableRenamer{s})
 	}))

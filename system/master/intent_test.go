@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -85,7 +86,7 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 		},
 	} {
 		for _, synced := range []bool{false, true} {
-			t.Run(name, func(t *testing.T) {
+			testenv.RunVirtual(t, name, func(t *testing.T) {
 				r := newMountedRig(t)
 				r.must(opMkdir("/m/d"))
 				r.mustPut("/m/d/f", "THROUGH")
@@ -126,7 +127,9 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 // TestRenameTargetOverwritten checks a retried rename whose target was overwritten after the first
 // attempt, with as many bytes. Nothing proves that the rename was applied, so its outcome is
 // unknown. Without an intent it fails, because its source is missing from the under store.
-func TestRenameTargetOverwritten(t *testing.T) {
+func TestRenameTargetOverwritten(t *testing.T) { testenv.Virtual(t, testRenameTargetOverwritten) }
+
+func testRenameTargetOverwritten(t *testing.T) {
 	for intended, want := range map[bool]dfs.Kind{true: dfs.Unknown, false: dfs.NotFound} {
 		r := newMountedRig(t)
 		r.mustPut("/m/new", "THROUGH")

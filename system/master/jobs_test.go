@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func (r *rig) jobs() *jobsServer { return &jobsServer{m: r.m} }
@@ -30,7 +31,9 @@ func (r *rig) submit(spec *proto.JobSpec) (*proto.Job, error) {
 
 // TestSubmitRefuses checks that invalid jobs are rejected at submission, with an error that names
 // the path.
-func TestSubmitRefuses(t *testing.T) {
+func TestSubmitRefuses(t *testing.T) { testenv.Virtual(t, testSubmitRefuses) }
+
+func testSubmitRefuses(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(&proto.Operation{
 		Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
@@ -200,7 +203,9 @@ func TestResignReleasesExecutors(t *testing.T) {
 }
 
 // TestPoliciesRequireSuperuser checks that other users can list policies but not change them.
-func TestPoliciesRequireSuperuser(t *testing.T) {
+func TestPoliciesRequireSuperuser(t *testing.T) { testenv.Virtual(t, testPoliciesRequireSuperuser) }
+
+func testPoliciesRequireSuperuser(t *testing.T) {
 	r := newRig(t)
 	put := &proto.PoliciesRequest{Identity: r.identity(), Put: &proto.Policy{Name: "p", Pattern: "/x", Pin: new(true)}}
 	if answer, err := r.jobs().Policies(t.Context(), put); err != nil || answer.Set.Job != 1 {
@@ -223,7 +228,9 @@ func TestPoliciesRequireSuperuser(t *testing.T) {
 
 // TestSubmittedOnce checks that a retried submission returns the same job, even after that job has
 // moved its source.
-func TestSubmittedOnce(t *testing.T) {
+func TestSubmittedOnce(t *testing.T) { testenv.Virtual(t, testSubmittedOnce) }
+
+func testSubmittedOnce(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(&proto.Operation{
 		Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
@@ -253,7 +260,9 @@ func TestSubmittedOnce(t *testing.T) {
 
 // TestAfterOwnJobs checks that a user cannot make a job depend on another job that the user may not
 // see.
-func TestAfterOwnJobs(t *testing.T) {
+func TestAfterOwnJobs(t *testing.T) { testenv.Virtual(t, testAfterOwnJobs) }
+
+func testAfterOwnJobs(t *testing.T) {
 	r := newRig(t)
 	first, err := r.submit(&proto.JobSpec{Kind: job.Load, Paths: []string{"/"}})
 	if err != nil {
@@ -360,7 +369,9 @@ func TestJobAfterAnother(t *testing.T) {
 
 // TestExpiryInReadOnlyMount checks that an expiry policy is rejected for a read-only mount, unless
 // a writable mount is nested in it.
-func TestExpiryInReadOnlyMount(t *testing.T) {
+func TestExpiryInReadOnlyMount(t *testing.T) { testenv.Virtual(t, testExpiryInReadOnlyMount) }
+
+func testExpiryInReadOnlyMount(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/ro", "mem://ro", true))
 

@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/worker/prepared"
@@ -251,20 +252,24 @@ func opRemove(p string, recursive bool) *proto.Operation {
 // "ufs", the under store directly. The flag -rewrite updates the expected output.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		r := newRig(t)
-		r.session = r.must(&proto.Operation{
-			Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
-		}).Session
+		testenv.Virtual(t, func(t *testing.T) { runScript(t, path) })
+	})
+}
 
-		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			var out strings.Builder
-			for line := range strings.SplitSeq(d.Input, "\n") {
-				if f := strings.Fields(line); len(f) > 0 && f[0] != "#" {
-					fmt.Fprintln(&out, r.line(f))
-				}
+func runScript(t *testing.T, path string) {
+	r := newRig(t)
+	r.session = r.must(&proto.Operation{
+		Kind: &proto.Operation_OpenSession{OpenSession: &proto.OpenSession{Nonce: 1}},
+	}).Session
+
+	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+		var out strings.Builder
+		for line := range strings.SplitSeq(d.Input, "\n") {
+			if f := strings.Fields(line); len(f) > 0 && f[0] != "#" {
+				fmt.Fprintln(&out, r.line(f))
 			}
-			return out.String()
-		})
+		}
+		return out.String()
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func opSession(nonce uint64) *proto.Operation {
@@ -19,7 +20,9 @@ func opSession(nonce uint64) *proto.Operation {
 }
 
 // TestBadPaths checks that all operations reject invalid paths with the same error kinds.
-func TestBadPaths(t *testing.T) {
+func TestBadPaths(t *testing.T) { testenv.Virtual(t, testBadPaths) }
+
+func testBadPaths(t *testing.T) {
 	r := newRig(t)
 	paths := map[string]dfs.Kind{
 		"": dfs.InvalidArgument, "relative": dfs.InvalidArgument, "/a/../b": dfs.InvalidArgument,
@@ -53,7 +56,9 @@ func TestBadPaths(t *testing.T) {
 	}
 }
 
-func TestOddNamesWork(t *testing.T) {
+func TestOddNamesWork(t *testing.T) { testenv.Virtual(t, testOddNamesWork) }
+
+func testOddNamesWork(t *testing.T) {
 	r := newRig(t)
 	for _, name := range []string{
 		"with space", "new\nline", "tab\t", "ünï", strings.Repeat("x", 255), "-rf", "*", `back\slash`,
@@ -72,7 +77,9 @@ func TestOddNamesWork(t *testing.T) {
 }
 
 // TestBatchMixesReadsAndWrites checks that results are in the order of the operations.
-func TestBatchMixesReadsAndWrites(t *testing.T) {
+func TestBatchMixesReadsAndWrites(t *testing.T) { testenv.Virtual(t, testBatchMixesReadsAndWrites) }
+
+func testBatchMixesReadsAndWrites(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(1)).Session
 	r.must(opMount("/m", "mem://a", false))
@@ -94,7 +101,9 @@ func TestBatchMixesReadsAndWrites(t *testing.T) {
 	}
 }
 
-func TestBatchBounds(t *testing.T) {
+func TestBatchBounds(t *testing.T) { testenv.Virtual(t, testBatchBounds) }
+
+func testBatchBounds(t *testing.T) {
 	r := newRig(t)
 	ops := make([]*proto.Operation, maxOperationsInBatch+1)
 	for i := range ops {
@@ -120,6 +129,10 @@ func TestBatchBounds(t *testing.T) {
 
 // TestConcurrentCreatesOfOneName checks that exactly one of many concurrent creates succeeds.
 func TestConcurrentCreatesOfOneName(t *testing.T) {
+	testenv.Virtual(t, testConcurrentCreatesOfOneName)
+}
+
+func testConcurrentCreatesOfOneName(t *testing.T) {
 	r := newRig(t)
 	const callers = 32
 	for round := range 20 {
@@ -154,7 +167,9 @@ func TestConcurrentCreatesOfOneName(t *testing.T) {
 	}
 }
 
-func TestSessionExpiry(t *testing.T) {
+func TestSessionExpiry(t *testing.T) { testenv.Virtual(t, testSessionExpiry) }
+
+func testSessionExpiry(t *testing.T) {
 	r := newRig(t, func(c *Config) { c.SessionTimeout = 100 * time.Millisecond })
 	r.session = r.must(opSession(5)).Session
 	r.must(opCreate("/open", dfs.WriteMustCache))
@@ -176,7 +191,9 @@ func TestSessionExpiry(t *testing.T) {
 	}
 }
 
-func TestTTL(t *testing.T) {
+func TestTTL(t *testing.T) { testenv.Virtual(t, testTTL) }
+
+func testTTL(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 	if _, err := r.store("f", "data"); err != nil {
@@ -209,7 +226,9 @@ func TestTTL(t *testing.T) {
 	r.until("the TTL is cleared", func() bool { return r.must(opStat("/keep")).Status.Ttl == 0 })
 }
 
-func TestRecursiveRemovalIsPurged(t *testing.T) {
+func TestRecursiveRemovalIsPurged(t *testing.T) { testenv.Virtual(t, testRecursiveRemovalIsPurged) }
+
+func testRecursiveRemovalIsPurged(t *testing.T) {
 	r := newRig(t)
 	for d := range 3 {
 		r.must(opMkdir(fmt.Sprintf("/t%d", d)))
@@ -230,7 +249,9 @@ func TestRecursiveRemovalIsPurged(t *testing.T) {
 
 // TestStreamAnswersEveryBatch checks that each of many concurrent batches on a gRPC stream gets a
 // reply.
-func TestStreamAnswersEveryBatch(t *testing.T) {
+func TestStreamAnswersEveryBatch(t *testing.T) { testenv.Virtual(t, testStreamAnswersEveryBatch) }
+
+func testStreamAnswersEveryBatch(t *testing.T) {
 	r := newRig(t)
 	stream, err := proto.NewMetadataClient(r.serve(t)).Stream(testContext(t))
 	if err != nil {
@@ -267,7 +288,9 @@ func TestStreamAnswersEveryBatch(t *testing.T) {
 	}
 }
 
-func TestNotLeaderNamesTheLeader(t *testing.T) {
+func TestNotLeaderNamesTheLeader(t *testing.T) { testenv.Virtual(t, testNotLeaderNamesTheLeader) }
+
+func testNotLeaderNamesTheLeader(t *testing.T) {
 	r := newRig(t)
 	if l := r.m.leader.Swap(nil); l != nil {
 		defer l.end()
@@ -288,7 +311,9 @@ func TestNotLeaderNamesTheLeader(t *testing.T) {
 	}
 }
 
-func TestUnaryNeedsADeadline(t *testing.T) {
+func TestUnaryNeedsADeadline(t *testing.T) { testenv.Virtual(t, testUnaryNeedsADeadline) }
+
+func testUnaryNeedsADeadline(t *testing.T) {
 	r := newRig(t)
 	c := proto.NewMetadataClient(r.serve(t))
 	_, err := c.Execute(context.Background(), &proto.OperationBatch{})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -16,7 +17,9 @@ func opUnmount(p string) *proto.Operation {
 
 // TestRefusedUnmounts checks that an unmount changes nothing when it fails because of unpersisted
 // files, a nested mount or missing permission.
-func TestRefusedUnmounts(t *testing.T) {
+func TestRefusedUnmounts(t *testing.T) { testenv.Virtual(t, testRefusedUnmounts) }
+
+func testRefusedUnmounts(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMount("/mm", "mem://b", false))
 	r.must(opMkdir("/m/d"))
@@ -68,7 +71,9 @@ func TestRefusedUnmounts(t *testing.T) {
 }
 
 // TestRefusedMounts checks that a failed mount changes nothing and leaks no store handle.
-func TestRefusedMounts(t *testing.T) {
+func TestRefusedMounts(t *testing.T) { testenv.Virtual(t, testRefusedMounts) }
+
+func testRefusedMounts(t *testing.T) {
 	var open atomic.Int64
 	r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { open.Add(1); return &closeCountingStore{s, &open} }))
 	r.must(opMkdir("/full"))

@@ -6,11 +6,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPersistStatusChecksPaths checks that PersistStatus fails for invalid and
 // inaccessible paths, instead of reporting that there is nothing to do.
-func TestPersistStatusChecksPaths(t *testing.T) {
+func TestPersistStatusChecksPaths(t *testing.T) { testenv.Virtual(t, testPersistStatusChecksPaths) }
+
+func testPersistStatusChecksPaths(t *testing.T) {
 	r := newRig(t)
 	r.createFiles([]string{"/closed"}, "/closed/f", "/writable")
 	r.must(opMode("/closed", 0o700, false))

@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestRemoveTreePermissions checks that a recursive removal needs write and search permission on
@@ -26,7 +27,7 @@ func TestRemoveTreePermissions(t *testing.T) {
 		"write without read":               {map[string]uint32{"/m/d/sub": 0o773}, dfs.PermissionDenied},
 		"nested directory read-only":       {map[string]uint32{"/m/d/sub/deep": 0o711}, dfs.PermissionDenied},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			r := newMountedRig(t)
 			dirs := []string{"/m/d", "/m/d/empty", "/m/d/sub", "/m/d/sub/deep"}
 			for _, p := range dirs {
@@ -68,7 +69,9 @@ func TestRemoveTreePermissions(t *testing.T) {
 
 // TestRefusedRemovals checks that invalid removals delete nothing, and that a cache-only removal
 // leaves the under store unchanged.
-func TestRefusedRemovals(t *testing.T) {
+func TestRefusedRemovals(t *testing.T) { testenv.Virtual(t, testRefusedRemovals) }
+
+func testRefusedRemovals(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "THROUGH")
@@ -117,6 +120,10 @@ func TestRefusedRemovals(t *testing.T) {
 // TestCacheOnlyRemovalKeepsUnpersistedData checks that a cache-only removal discards the only copy
 // of a file only if it is forced.
 func TestCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
+	testenv.Virtual(t, testCacheOnlyRemovalKeepsUnpersistedData)
+}
+
+func testCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "MUST_CACHE")

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -26,7 +27,7 @@ func (s lossyRemover) Remove(ctx context.Context, path string) error {
 // the rename succeeded. Simulator seed 661 found this bug.
 func TestFailedRenameKeepsItsTarget(t *testing.T) {
 	for _, lost := range []string{"source", "target"} {
-		t.Run(lost, func(t *testing.T) {
+		testenv.RunVirtual(t, lost, func(t *testing.T) {
 			r := newRig(t, func(c *Config) {
 				open := c.OpenStore
 				c.OpenStore = func(
@@ -67,6 +68,10 @@ func (s lossyRenamer) Rename(ctx context.Context, from, to string, o ufs.RenameO
 // at the old path while their older versions in the store had moved. Simulator seed 3279 found this
 // bug.
 func TestAppliedDirectoryRenameSucceeds(t *testing.T) {
+	testenv.Virtual(t, testAppliedDirectoryRenameSucceeds)
+}
+
+func testAppliedDirectoryRenameSucceeds(t *testing.T) {
 	r := newRig(t, func(c *Config) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {

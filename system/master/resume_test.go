@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/local"
 )
@@ -23,7 +24,7 @@ func TestNextLeaderFinishes(t *testing.T) {
 	for name, op := range map[string]*proto.Operation{
 		"remove": opRemove("/m/d", true), "rename": opRename("/m/d", "/m/e"),
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			s := &blockingStore{on: &atomic.Bool{}, reached: make(chan struct{}), pass: make(chan struct{})}
 			r := newRig(t, (*rig)(nil).withBlockingStore(s))
 			r.session = r.must(opSession(3)).Session
@@ -62,6 +63,10 @@ func (unreachableRemover) Remove(context.Context, string) error {
 // TestFailedMutationLosesItsRedoRecord checks that a failed removal cannot be resumed. A later
 // leader would otherwise delete what other clients have written since.
 func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
+	testenv.Virtual(t, testFailedMutationLosesItsRedoRecord)
+}
+
+func testFailedMutationLosesItsRedoRecord(t *testing.T) {
 	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store { return unreachableRemover{s} }))
 	r.mustPut("/m/f", "THROUGH")
 	if _, err := r.do(opRemove("/m/f", false)); !dfs.IsKind(err, dfs.Unavailable) {
@@ -75,6 +80,10 @@ func TestFailedMutationLosesItsRedoRecord(t *testing.T) {
 // TestAbandonedIntentsAreDropped checks that the intents of failed mutations do not accumulate, but
 // stay for as long as a delayed retry would be accepted.
 func TestAbandonedIntentsAreDropped(t *testing.T) {
+	testenv.Virtual(t, testAbandonedIntentsAreDropped)
+}
+
+func testAbandonedIntentsAreDropped(t *testing.T) {
 	r := newMountedRig(t, wrapStores(func(_ host.Host, s ufs.Store) ufs.Store { return unreachableRemover{s} }))
 	r.mustPut("/m/f", "THROUGH")
 
@@ -128,7 +137,9 @@ func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 
 // TestRefusalAfterAttempt checks that a retried rename does not claim to have had no effect, if
 // another program has removed what its first attempt wrote.
-func TestRefusalAfterAttempt(t *testing.T) {
+func TestRefusalAfterAttempt(t *testing.T) { testenv.Virtual(t, testRefusalAfterAttempt) }
+
+func testRefusalAfterAttempt(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	r.simulateLeaderCrash(func(ctx context.Context) error {
@@ -154,7 +165,9 @@ func (s overtakenRemover) Remove(ctx context.Context, path string) error {
 }
 
 // TestRemovalHasOneWinner checks that a removal that loses a race in a directory store says so.
-func TestRemovalHasOneWinner(t *testing.T) {
+func TestRemovalHasOneWinner(t *testing.T) { testenv.Virtual(t, testRemovalHasOneWinner) }
+
+func testRemovalHasOneWinner(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "f"), nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -274,7 +287,9 @@ func (s interceptor) Rename(ctx context.Context, from, to string, o ufs.RenameOp
 
 // TestUnprovenRenameKeepsInode checks that a file keeps its attributes if its rename is interrupted
 // in a store whose copies get new fingerprints.
-func TestUnprovenRenameKeepsInode(t *testing.T) {
+func TestUnprovenRenameKeepsInode(t *testing.T) { testenv.Virtual(t, testUnprovenRenameKeepsInode) }
+
+func testUnprovenRenameKeepsInode(t *testing.T) {
 	var r *rig
 	r = newMountedRig(t, interceptFirst(func() {
 		r.mustStore("g", "/m/f")
@@ -300,6 +315,10 @@ func TestUnprovenRenameKeepsInode(t *testing.T) {
 // TestRetriedDirectoryRenameNeedsResult checks that the retry of a directory's rename takes neither
 // the old target nor a file for its result.
 func TestRetriedDirectoryRenameNeedsResult(t *testing.T) {
+	testenv.Virtual(t, testRetriedDirectoryRenameNeedsResult)
+}
+
+func testRetriedDirectoryRenameNeedsResult(t *testing.T) {
 	for _, oldTarget := range []bool{true, false} {
 		dir := t.TempDir()
 		r := newMountedRig(t, func(c *Config) {
@@ -355,7 +374,9 @@ func wrapStores(wrap func(host.Host, ufs.Store) ufs.Store) func(*Config) {
 
 // TestRetrySparesLaterWrite checks that the retry of a removal or a rename does not destroy what
 // another program wrote after the first attempt, whether or not a sync has seen that write.
-func TestRetrySparesLaterWrite(t *testing.T) {
+func TestRetrySparesLaterWrite(t *testing.T) { testenv.Virtual(t, testRetrySparesLaterWrite) }
+
+func testRetrySparesLaterWrite(t *testing.T) {
 	for name, c := range map[string]struct {
 		op      *proto.Operation
 		written string

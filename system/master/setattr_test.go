@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -80,7 +81,7 @@ func TestAttributesSentToStore(t *testing.T) {
 		"a file, recursive": {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Recursive: true},
 			[]string{"f"}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			r, a := newAttrRecordingRig(t)
 			r.must(opMkdir("/m/d"))
 
@@ -111,6 +112,10 @@ func TestAttributesSentToStore(t *testing.T) {
 // TestRejectedAttributesSkipStore checks that denied and invalid changes reach neither the under
 // store nor the namespace.
 func TestRejectedAttributesSkipStore(t *testing.T) {
+	testenv.Virtual(t, testRejectedAttributesSkipStore)
+}
+
+func testRejectedAttributesSkipStore(t *testing.T) {
 	r, a := newAttrRecordingRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/f", "THROUGH")
@@ -165,7 +170,7 @@ func TestRejectedAttributesSkipStore(t *testing.T) {
 func TestRecursiveChangeResumes(t *testing.T) {
 	order := []string{"d/a", "d/e/x", "d/e", "d/z", "d"}
 	for i, at := range []string{"d/a", "d/e", "d/e/x", "d/z", "d"} {
-		t.Run(at, func(t *testing.T) {
+		testenv.RunVirtual(t, at, func(t *testing.T) {
 			broken := &faultyStore{op: "set", path: at, off: true}
 			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
 			r.must(opMkdir("/m/d"))
@@ -211,6 +216,10 @@ func TestRecursiveChangeResumes(t *testing.T) {
 // TestRecursiveChangeSkipsRemoved checks that files removed during a recursive change are neither
 // errors nor counted.
 func TestRecursiveChangeSkipsRemoved(t *testing.T) {
+	testenv.Virtual(t, testRecursiveChangeSkipsRemoved)
+}
+
+func testRecursiveChangeSkipsRemoved(t *testing.T) {
 	r, a := newAttrRecordingRig(t)
 	r.must(opMkdir("/m/d"))
 

@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestStalePinsAreReleased checks that a registering worker receives UNPIN commands for the files
 // that were unpinned or removed while it was away, and not for a file that is still pinned.
-func TestStalePinsAreReleased(t *testing.T) {
+func TestStalePinsAreReleased(t *testing.T) { testenv.Virtual(t, testStalePinsAreReleased) }
+
+func testStalePinsAreReleased(t *testing.T) {
 	r := newRig(t)
 	r.session = r.must(opSession(3)).Session
 	r.must(opMount("/m", "mem://a", false))
@@ -53,7 +56,9 @@ func (r *rig) corrections(held []*proto.CachedFile, want proto.WorkerCommand_Act
 
 // TestMissedPinsAreRestored checks that a registering worker receives the pins that it has missed,
 // whether it holds a large or a small share of the pinned files.
-func TestMissedPinsAreRestored(t *testing.T) {
+func TestMissedPinsAreRestored(t *testing.T) { testenv.Virtual(t, testMissedPinsAreRestored) }
+
+func testMissedPinsAreRestored(t *testing.T) {
 	r := newRig(t)
 	r.must(opMount("/m", "mem://a", false))
 
@@ -87,7 +92,9 @@ func TestMissedPinsAreRestored(t *testing.T) {
 }
 
 // TestManyStalePins checks that corrections are not limited by the size of the command queue.
-func TestManyStalePins(t *testing.T) {
+func TestManyStalePins(t *testing.T) { testenv.Virtual(t, testManyStalePins) }
+
+func testManyStalePins(t *testing.T) {
 	var held []*proto.CachedFile
 	for i := range uint64(25_000) {
 		held = append(held, &proto.CachedFile{Inode: 1<<40 + i, Version: 1, Pinned: true})

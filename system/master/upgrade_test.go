@@ -7,11 +7,14 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestUpgrade checks that an upgrade needs every member to support exactly the leader's version,
 // and that it can be repeated.
-func TestUpgrade(t *testing.T) {
+func TestUpgrade(t *testing.T) { testenv.Virtual(t, testUpgrade) }
+
+func testUpgrade(t *testing.T) {
 	r := newRig(t)
 	const latest = uint32(namespace.LatestVersion)
 	for _, c := range []struct {

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // walkPage is the page size of leadership.Epoch.Walk.
@@ -43,7 +44,9 @@ func (r *rig) visits(ctx context.Context, p dfs.Path) (out []string, err error) 
 
 // TestWalkInPages checks that directories of sizes around the page size are visited completely and
 // in order, even if each visit removes its entry.
-func TestWalkInPages(t *testing.T) {
+func TestWalkInPages(t *testing.T) { testenv.Virtual(t, testWalkInPages) }
+
+func testWalkInPages(t *testing.T) {
 	r := newRig(t)
 	l := r.m.leader.Load()
 	for _, n := range []int{0, 1, walkPage - 1, walkPage, walkPage + 1, 2*walkPage + 3} {
@@ -81,7 +84,9 @@ func TestWalkInPages(t *testing.T) {
 
 // TestWalkEnds checks that a walk stops at cancellation or a visit's error, and fails for a missing
 // path.
-func TestWalkEnds(t *testing.T) {
+func TestWalkEnds(t *testing.T) { testenv.Virtual(t, testWalkEnds) }
+
+func testWalkEnds(t *testing.T) {
 	r := newRig(t)
 	for _, p := range []string{"/d", "/d/a", "/d/a/x", "/d/b"} {
 		r.must(opMkdir(p))
@@ -134,7 +139,9 @@ func TestWalkEnds(t *testing.T) {
 
 // TestWalkVisitsNewEntries checks that entries created while visiting a directory are visited
 // too, which load relies on.
-func TestWalkVisitsNewEntries(t *testing.T) {
+func TestWalkVisitsNewEntries(t *testing.T) { testenv.Virtual(t, testWalkVisitsNewEntries) }
+
+func testWalkVisitsNewEntries(t *testing.T) {
 	r := newRig(t)
 	r.must(opMkdir("/d"))
 
@@ -155,7 +162,9 @@ func TestWalkVisitsNewEntries(t *testing.T) {
 
 // TestWalkAgainstModel checks on random trees that Walk visits everything, and that WalkAs stops at
 // the first inaccessible entry.
-func TestWalkAgainstModel(t *testing.T) {
+func TestWalkAgainstModel(t *testing.T) { testenv.Virtual(t, testWalkAgainstModel) }
+
+func testWalkAgainstModel(t *testing.T) {
 	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 17))
 		r := newRig(t)

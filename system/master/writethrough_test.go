@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -117,7 +118,7 @@ func TestStoreRefuses(t *testing.T) {
 			return opRename("/m/f", "/m/free")
 		}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			broken := &c.refuse
 			broken.off = true
 			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
@@ -176,7 +177,9 @@ func (r *rig) tree(p dfs.Path) string {
 
 // TestRenameAlreadyInStore checks that a rename succeeds if the under store has already applied it,
 // as after a leader's crash, but not if another cluster has made the same rename.
-func TestRenameAlreadyInStore(t *testing.T) {
+func TestRenameAlreadyInStore(t *testing.T) { testenv.Virtual(t, testRenameAlreadyInStore) }
+
+func testRenameAlreadyInStore(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	r.mustPut("/m/raced", "THROUGH")
@@ -204,7 +207,9 @@ func TestRenameAlreadyInStore(t *testing.T) {
 
 // TestRemoveAlreadyInStore checks that removing a file or tree succeeds if the under store has
 // already lost all or part of it.
-func TestRemoveAlreadyInStore(t *testing.T) {
+func TestRemoveAlreadyInStore(t *testing.T) { testenv.Virtual(t, testRemoveAlreadyInStore) }
+
+func testRemoveAlreadyInStore(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/f", "THROUGH")
 	r.must(opMkdir("/m/d"))
@@ -228,7 +233,9 @@ func TestRemoveAlreadyInStore(t *testing.T) {
 
 // TestUnpersistedRenames checks that after an unpersisted file is renamed, a sync restores neither
 // the old target nor the file's older version.
-func TestUnpersistedRenames(t *testing.T) {
+func TestUnpersistedRenames(t *testing.T) { testenv.Virtual(t, testUnpersistedRenames) }
+
+func testUnpersistedRenames(t *testing.T) {
 	r := newMountedRig(t)
 	r.mustPut("/m/over", "THROUGH")
 	r.mustPut("/m/f", "THROUGH")
@@ -251,7 +258,9 @@ func TestUnpersistedRenames(t *testing.T) {
 
 // TestInterruptedTreeRemoval checks that an interrupted removal advises a retry, and that the retry
 // succeeds.
-func TestInterruptedTreeRemoval(t *testing.T) {
+func TestInterruptedTreeRemoval(t *testing.T) { testenv.Virtual(t, testInterruptedTreeRemoval) }
+
+func testInterruptedTreeRemoval(t *testing.T) {
 	slow := &faultyStore{op: "remove", path: "d/b", kind: dfs.DeadlineExceeded, off: true}
 	r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { slow.Store = s; return slow }))
 	r.must(opMkdir("/m/d"))
@@ -272,7 +281,9 @@ func TestInterruptedTreeRemoval(t *testing.T) {
 
 // TestMountChecksFirst checks that an unusable store is rejected before anything is logged, and
 // that permission is checked before the store is opened.
-func TestMountChecksFirst(t *testing.T) {
+func TestMountChecksFirst(t *testing.T) { testenv.Virtual(t, testMountChecksFirst) }
+
+func testMountChecksFirst(t *testing.T) {
 	opened := 0
 	closed := 0
 	var answer func() (ufs.Entry, error)
@@ -325,7 +336,7 @@ func TestRecursiveAttributes(t *testing.T) {
 	for name, kind := range map[string]dfs.Kind{
 		"supported": 0, "not supported": dfs.UnsupportedFeature, "vanished": dfs.NotFound,
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			broken := &faultyStore{op: "set", kind: kind, off: kind == 0}
 			r := newMountedRig(t, withStore(func(s ufs.Store) ufs.Store { broken.Store = s; return broken }))
 			r.must(opMkdir("/m/d"))
@@ -357,7 +368,9 @@ func TestRecursiveAttributes(t *testing.T) {
 }
 
 // TestBulkOperations checks the errors and counts of free, persist and load.
-func TestBulkOperations(t *testing.T) {
+func TestBulkOperations(t *testing.T) { testenv.Virtual(t, testBulkOperations) }
+
+func testBulkOperations(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/through", "THROUGH")
@@ -415,7 +428,9 @@ func TestBulkOperations(t *testing.T) {
 
 // TestRetryOfEveryMutation checks that resending each write-through mutation returns its first
 // result and changes nothing.
-func TestRetryOfEveryMutation(t *testing.T) {
+func TestRetryOfEveryMutation(t *testing.T) { testenv.Virtual(t, testRetryOfEveryMutation) }
+
+func testRetryOfEveryMutation(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 

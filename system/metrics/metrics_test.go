@@ -4,17 +4,16 @@ import (
 	"bytes"
 	"errors"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func get(t *testing.T, url string) (int, string) {
 	t.Helper()
-	response, err := http.Get(url)
+	response, err := testenv.HTTPClient().Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,13 +28,15 @@ func get(t *testing.T, url string) (int, string) {
 
 // TestHandler checks that metrics are exported under their full names, and that /healthz and
 // /readyz reflect their checks.
-func TestHandler(t *testing.T) {
+func TestHandler(t *testing.T) { testenv.Virtual(t, testHandler) }
+
+func testHandler(t *testing.T) {
 	r := New()
 	part := r.Part("worker")
 	part.Value("scrubbed_bytes_total", "Bytes verified.", func() float64 { return 7 })
 	part.Value("used_bytes", "Bytes used.", func() float64 { return 9 })
 	var notReady error
-	server := httptest.NewServer(r.Handler(nil, func() error { return notReady }))
+	server := testenv.NewHTTPServer(r.Handler(nil, func() error { return notReady }))
 	defer server.Close()
 
 	_, body := get(t, server.URL+"/metrics")

@@ -4,10 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestDuplicateNamesPanic checks that registering a name twice in one part panics, whatever the
@@ -37,7 +38,11 @@ func TestDuplicateNamesPanic(t *testing.T) {
 
 // TestHandlerRejectsOtherRequests checks that only GET and HEAD of the three paths are served.
 func TestHandlerRejectsOtherRequests(t *testing.T) {
-	server := httptest.NewServer(New().Handler(nil, nil))
+	testenv.Virtual(t, testHandlerRejectsOtherRequests)
+}
+
+func testHandlerRejectsOtherRequests(t *testing.T) {
+	server := testenv.NewHTTPServer(New().Handler(nil, nil))
 	defer server.Close()
 
 	for _, tt := range []struct {
@@ -50,7 +55,7 @@ func TestHandlerRejectsOtherRequests(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		response, err := http.DefaultClient.Do(request)
+		response, err := server.Client().Do(request)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -64,7 +69,9 @@ func TestHandlerRejectsOtherRequests(t *testing.T) {
 
 // TestProbesAreIndependent checks that /healthz and /readyz each run only their own check, even
 // under concurrent requests.
-func TestProbesAreIndependent(t *testing.T) {
+func TestProbesAreIndependent(t *testing.T) { testenv.Virtual(t, testProbesAreIndependent) }
+
+func testProbesAreIndependent(t *testing.T) {
 	var mu sync.Mutex
 	calls := map[string]int{}
 	check := func(name string, err error) Check {
@@ -76,7 +83,7 @@ func TestProbesAreIndependent(t *testing.T) {
 		}
 	}
 
-	server := httptest.NewServer(New().Handler(check("healthy", errors.New("disk failed")), check("ready", nil)))
+	server := testenv.NewHTTPServer(New().Handler(check("healthy", errors.New("disk failed")), check("ready", nil)))
 	defer server.Close()
 
 	var wg sync.WaitGroup

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // flakyMaster responds after random delays, breaks streams at random, and records what it executes.
@@ -131,7 +132,9 @@ func startFlaky(t *testing.T, seed uint64) (*flakyMaster, pb.MetadataClient) {
 
 // TestCoalescerProperty checks that with random delays, broken streams and cancellations, every
 // call returns its own result or an expected error, and that no queue capacity is leaked.
-func TestCoalescerProperty(t *testing.T) {
+func TestCoalescerProperty(t *testing.T) { testenv.Virtual(t, testCoalescerProperty) }
+
+func testCoalescerProperty(t *testing.T) {
 	for seed := range uint64(3) {
 		m, stub := startFlaky(t, seed)
 		c := rpc.NewCoalescer(m.h, stub,
@@ -200,7 +203,9 @@ func TestCoalescerProperty(t *testing.T) {
 
 // TestMalformedOperation checks that an operation that cannot be encoded fails with
 // InvalidArgument, and that the others succeed when retried.
-func TestMalformedOperation(t *testing.T) {
+func TestMalformedOperation(t *testing.T) { testenv.Virtual(t, testMalformedOperation) }
+
+func testMalformedOperation(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Millisecond }}
 	stub, _ := start(t, m)
@@ -250,7 +255,9 @@ func TestMalformedOperation(t *testing.T) {
 
 // TestCallDetectsPausedMaster checks that Call waits for a slow master but fails with Unavailable
 // for a paused one.
-func TestCallDetectsPausedMaster(t *testing.T) {
+func TestCallDetectsPausedMaster(t *testing.T) { testenv.Virtual(t, testCallDetectsPausedMaster) }
+
+func testCallDetectsPausedMaster(t *testing.T) {
 	h := host.NewReal()
 	hung := make(chan struct{})
 	defer close(hung)
@@ -310,6 +317,10 @@ func TestErrorsAreEncodable(t *testing.T) {
 // TestServeStreamRequiresTimeouts checks that a batch without a timeout is rejected and the stream
 // stays usable.
 func TestServeStreamRequiresTimeouts(t *testing.T) {
+	testenv.Virtual(t, testServeStreamRequiresTimeouts)
+}
+
+func testServeStreamRequiresTimeouts(t *testing.T) {
 	h := host.NewReal()
 	stub, _ := start(t, &echoMaster{h: h, inFlight: 2})
 	stream, err := stub.Stream(testContext(t))

@@ -115,6 +115,10 @@ func testContext(tb testing.TB) context.Context {
 // TestCoalescerMatchesResponses checks that each caller gets its own result when responses are
 // reordered.
 func TestCoalescerMatchesResponses(t *testing.T) {
+	testenv.Virtual(t, testCoalescerMatchesResponses)
+}
+
+func testCoalescerMatchesResponses(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 8, delay: func(b *pb.OperationBatch) time.Duration {
 		return time.Duration(b.BatchId*7919%5) * time.Millisecond
@@ -191,6 +195,10 @@ func (e steppedEvent) Wait(ctx context.Context) error {
 // TestCoalescerKeepsCallersTogether checks that no batch leaves until the answered callers have
 // run, so that their next operations can share it.
 func TestCoalescerKeepsCallersTogether(t *testing.T) {
+	testenv.Virtual(t, testCoalescerKeepsCallersTogether)
+}
+
+func testCoalescerKeepsCallersTogether(t *testing.T) {
 	h := &steppingHost{Host: host.NewReal()}
 	stub, _ := start(t, &echoMaster{h: h.Host, inFlight: 8})
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{IdleStream: time.Hour})
@@ -228,7 +236,9 @@ func TestCoalescerKeepsCallersTogether(t *testing.T) {
 }
 
 // TestCoalescerResultErrors checks that Do returns the error in an operation's result.
-func TestCoalescerResultErrors(t *testing.T) {
+func TestCoalescerResultErrors(t *testing.T) { testenv.Virtual(t, testCoalescerResultErrors) }
+
+func testCoalescerResultErrors(t *testing.T) {
 	h := host.NewReal()
 	stub, _ := start(t, &echoMaster{h: h, inFlight: 2})
 	c := rpc.NewCoalescer(h, stub, rpc.CoalescerConfig{})
@@ -241,7 +251,9 @@ func TestCoalescerResultErrors(t *testing.T) {
 
 // TestCoalescerBrokenStream checks that in-flight operations fail with Unavailable when the server
 // stops, and that calls succeed after it restarts.
-func TestCoalescerBrokenStream(t *testing.T) {
+func TestCoalescerBrokenStream(t *testing.T) { testenv.Virtual(t, testCoalescerBrokenStream) }
+
+func testCoalescerBrokenStream(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Hour }}
 	stub, server := start(t, m)
@@ -291,7 +303,9 @@ func TestCoalescerBrokenStream(t *testing.T) {
 
 // TestCoalescerCallerGivesUp checks that callers time out individually, and that their operations
 // stop counting toward QueueOperations once the master responds.
-func TestCoalescerCallerGivesUp(t *testing.T) {
+func TestCoalescerCallerGivesUp(t *testing.T) { testenv.Virtual(t, testCoalescerCallerGivesUp) }
+
+func testCoalescerCallerGivesUp(t *testing.T) {
 	h := host.NewReal()
 	release := make(chan struct{})
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { <-release; return 0 }}
@@ -322,7 +336,9 @@ func TestCoalescerCallerGivesUp(t *testing.T) {
 }
 
 // TestCoalescerClose checks that in-flight and later calls fail with Canceled.
-func TestCoalescerClose(t *testing.T) {
+func TestCoalescerClose(t *testing.T) { testenv.Virtual(t, testCoalescerClose) }
+
+func testCoalescerClose(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Hour }}
 	stub, _ := start(t, m)
@@ -347,7 +363,9 @@ func TestCoalescerClose(t *testing.T) {
 
 // TestCoalescerPausedServer checks that a slow server is waited for, and that one that ignores
 // probes breaks the stream.
-func TestCoalescerPausedServer(t *testing.T) {
+func TestCoalescerPausedServer(t *testing.T) { testenv.Virtual(t, testCoalescerPausedServer) }
+
+func testCoalescerPausedServer(t *testing.T) {
 	h := host.NewReal()
 	m := &echoMaster{h: h, inFlight: 4, delay: func(*pb.OperationBatch) time.Duration { return time.Hour }}
 	stub, _ := start(t, m)

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestErrorRoundTrip checks that every kind, including unknown ones, survives conversion to a
@@ -117,7 +118,9 @@ func fill(t *testing.T, f reflect.Value, name string) {
 }
 
 // TestPool checks connection sharing, the limit, Drop and Close.
-func TestPool(t *testing.T) {
+func TestPool(t *testing.T) { testenv.Virtual(t, testPool) }
+
+func testPool(t *testing.T) {
 	p := rpc.NewPool(host.NewReal(), 2)
 	a, err := p.Get("127.0.0.1:1")
 	if err != nil {
@@ -185,7 +188,9 @@ func dataStub(tb testing.TB) pb.DataClient {
 
 // TestPagesOverGRPC checks that pages arrive intact while buffers are reused, with either codec in
 // the client.
-func TestPagesOverGRPC(t *testing.T) {
+func TestPagesOverGRPC(t *testing.T) { testenv.Virtual(t, testPagesOverGRPC) }
+
+func testPagesOverGRPC(t *testing.T) {
 	stub := dataStub(t)
 	for _, option := range []string{rpc.CodecName, "proto"} {
 		stream, err := stub.Read(testContext(t), &pb.ReadRequest{Length: 200 << 20}, contentSubtype(option))

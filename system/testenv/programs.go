@@ -1,7 +1,9 @@
 package testenv
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"os/exec"
 	"path"
@@ -74,8 +76,13 @@ func (p *program) build() (string, error) {
 		return "", fmt.Errorf("find the module: %w", err)
 	}
 
+	root := filepath.Dir(string(goMod))
+	if err := dependOnSources(root); err != nil {
+		return "", err
+	}
+
 	cmd := goCommand("build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w")
-	dir := filepath.Join(filepath.Dir(string(goMod)), ".bin", "test")
+	dir := filepath.Join(root, ".bin", "test")
 	if p.race {
 		dir += "-race"
 		cmd.Args = append(cmd.Args, "-race", "-tags=pebblegozstd", "-gcflags=all=-dwarf=false") // as in make test-race
@@ -102,6 +109,17 @@ func (p *program) build() (string, error) {
 		return "", fmt.Errorf("%w\n%s", err, out)
 	}
 	return binary, nil
+}
+
+// dependOnSources makes go test discard a cached result when the forebay command changes. It knows
+// which directories a test has read, but not what a subprocess has.
+func dependOnSources(root string) error {
+	_, err := os.Stat(filepath.Join(root, "go.sum"))
+	for _, dir := range []string{"cmd", "fuse", "system"} {
+		walk := func(_ string, _ fs.DirEntry, err error) error { return err }
+		err = errors.Join(err, filepath.WalkDir(filepath.Join(root, dir), walk))
+	}
+	return err
 }
 
 func goCommand(args ...string) *exec.Cmd {

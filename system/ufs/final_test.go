@@ -7,13 +7,16 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
 // TestFinalKinds checks that Final converts Unavailable to UnderStore in every operation, and
 // passes other results through.
-func TestFinalKinds(t *testing.T) {
+func TestFinalKinds(t *testing.T) { testenv.Virtual(t, testFinalKinds) }
+
+func testFinalKinds(t *testing.T) {
 	h := host.NewReal()
 	ctx := context.Background()
 	inner := mem.New(h)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
@@ -29,6 +30,10 @@ func (s *sortedKeys) ListKeys(_ context.Context, _, after, _ string) (page []ufs
 
 // TestTreeListingSeeksPastRepository checks that a repository of any size costs one request.
 func TestTreeListingSeeksPastRepository(t *testing.T) {
+	testenv.Virtual(t, testTreeListingSeeksPastRepository)
+}
+
+func testTreeListingSeeksPastRepository(t *testing.T) {
 	const repository = "d/" + ufs.SnapshotRepository + "/"
 	s := &sortedKeys{keys: []string{"a", "z", repository + "\U0010FFFFx"}}
 	for i := range 1000 {

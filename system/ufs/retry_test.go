@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -31,6 +32,10 @@ func (s *recreatingStore) Rename(ctx context.Context, from, to string, o ufs.Ren
 // TestRetriedRenameSparesNewSource checks that a retry does not move another program's file over
 // the one that the first attempt has moved.
 func TestRetriedRenameSparesNewSource(t *testing.T) {
+	testenv.Virtual(t, testRetriedRenameSparesNewSource)
+}
+
+func testRetriedRenameSparesNewSource(t *testing.T) {
 	h := host.NewReal()
 	ctx := t.Context()
 	inner := new(mem.Space).Open(h, "a")

@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -383,7 +384,9 @@ func TestPaths(t *testing.T) {
 
 // TestStaleReaderStaysStale checks that a reader whose object was replaced keeps returning Stale,
 // and never returns new bytes.
-func TestStaleReaderStaysStale(t *testing.T) {
+func TestStaleReaderStaysStale(t *testing.T) { testenv.Virtual(t, testStaleReaderStaysStale) }
+
+func testStaleReaderStaysStale(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("first content"))
 	s := ufs.Retry(h, &breakOnce{Store: inner}, ufs.RetryOptions{Base: time.Microsecond})

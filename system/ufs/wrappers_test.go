@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -19,24 +20,24 @@ var h = host.NewReal()
 // TestConformance runs the conformance suite on the wrappers, including Retry over injected faults.
 func TestConformance(t *testing.T) {
 	seed := uint64(0)
-	wrappers := map[string]func(ufs.Store) ufs.Store{
-		"Metrics": func(s ufs.Store) ufs.Store { return ufs.Metrics(h, s, &ufs.Counters{}) },
-		"Throttle": func(s ufs.Store) ufs.Store {
+	wrappers := map[string]func(host.Host, ufs.Store) ufs.Store{
+		"Metrics": func(h host.Host, s ufs.Store) ufs.Store { return ufs.Metrics(h, s, &ufs.Counters{}) },
+		"Throttle": func(h host.Host, s ufs.Store) ufs.Store {
 			return ufs.Throttle(h, s, ufs.ThrottleOptions{RequestsPerSecond: 1e6, BytesPerSecond: 1e12})
 		},
-		"RetryOverFaults": func(s ufs.Store) ufs.Store {
+		"RetryOverFaults": func(h host.Host, s ufs.Store) ufs.Store {
 			seed++
 			s = ufs.Faults(h, s,
 				ufs.FaultOptions{Seed: seed, ErrorRate: .1, LostReplyRate: .05, ShortReadRate: .3, BrokenReadRate: .02})
 			return ufs.Retry(h, s, ufs.RetryOptions{Attempts: 12, Base: time.Microsecond, Budget: 1e6})
 		},
-		"FaultsWithoutFaults": func(s ufs.Store) ufs.Store { return ufs.Faults(h, s, ufs.FaultOptions{}) },
+		"FaultsWithoutFaults": func(h host.Host, s ufs.Store) ufs.Store { return ufs.Faults(h, s, ufs.FaultOptions{}) },
 	}
 
 	for name, wrap := range wrappers {
 		t.Run(name, func(t *testing.T) {
-			ufstest.Run(t, func(t *testing.T) ufs.Store {
-				return wrap(mem.New(h))
+			ufstest.RunWith(t, testenv.RunVirtual, func(t *testing.T) ufs.Store {
+				return wrap(h, mem.New(h))
 			}, ufstest.Options{Retried: name == "RetryOverFaults",
 				Model: func() ufs.Store { return mem.New(h) }})
 		})
@@ -56,7 +57,9 @@ func (f *failing) Stat(context.Context, string) (ufs.Entry, error) {
 
 // TestRetryBounds checks that the attempt limit, the retry budget and the context each stop
 // retries.
-func TestRetryBounds(t *testing.T) {
+func TestRetryBounds(t *testing.T) { testenv.Virtual(t, testRetryBounds) }
+
+func testRetryBounds(t *testing.T) {
 	f := &failing{}
 	s := ufs.Retry(h, f, ufs.RetryOptions{Attempts: 3, Base: time.Microsecond, Budget: 20})
 	if _, err := s.Stat(t.Context(), "x"); !dfs.IsKind(err, dfs.Unavailable) || f.calls != 3 {
@@ -81,7 +84,9 @@ func TestRetryBounds(t *testing.T) {
 }
 
 // TestRetryReaderDetectsChange checks that a retried read returns Stale if the object was replaced.
-func TestRetryReaderDetectsChange(t *testing.T) {
+func TestRetryReaderDetectsChange(t *testing.T) { testenv.Virtual(t, testRetryReaderDetectsChange) }
+
+func testRetryReaderDetectsChange(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("first content"))
 	breaking := &breakOnce{Store: inner}
@@ -119,7 +124,9 @@ func (brokenReader) Read([]byte) (int, error) {
 func (r brokenReader) Fingerprint() string { return ufs.FingerprintOf(r.ReadCloser) }
 
 // TestThrottle checks the request rate and MaxWait in real time.
-func TestThrottle(t *testing.T) {
+func TestThrottle(t *testing.T) { testenv.Virtual(t, testThrottle) }
+
+func testThrottle(t *testing.T) {
 	s := ufs.Throttle(h, mem.New(h), ufs.ThrottleOptions{RequestsPerSecond: 100, MaxWait: 50 * time.Millisecond})
 	start := time.Now()
 	refused := 0
@@ -149,7 +156,9 @@ func TestThrottle(t *testing.T) {
 }
 
 // TestMetrics checks the counts of calls, errors and bytes.
-func TestMetrics(t *testing.T) {
+func TestMetrics(t *testing.T) { testenv.Virtual(t, testMetrics) }
+
+func testMetrics(t *testing.T) {
 	var c ufs.Counters
 	s := ufs.Metrics(h, mem.New(h), &c)
 	ufstest.Put(t.Context(), t, s, "o", []byte("12345"))
@@ -168,7 +177,9 @@ func TestMetrics(t *testing.T) {
 }
 
 // TestReadOnly checks that all modifications are rejected, including SetAttr found through As.
-func TestReadOnly(t *testing.T) {
+func TestReadOnly(t *testing.T) { testenv.Virtual(t, testReadOnly) }
+
+func testReadOnly(t *testing.T) {
 	inner := mem.New(h)
 	ufstest.Put(t.Context(), t, inner, "o", []byte("x"))
 	s := ufs.ReadOnly(ufs.Metrics(h, inner, &ufs.Counters{}))
@@ -212,7 +223,9 @@ func (s *recreated) Stat(_ context.Context, path string) (ufs.Entry, error) {
 
 // TestRetrySparesRecreatedFile (seed 4030) checks that a retried removal does not delete a file
 // that was created after the first attempt.
-func TestRetrySparesRecreatedFile(t *testing.T) {
+func TestRetrySparesRecreatedFile(t *testing.T) { testenv.Virtual(t, testRetrySparesRecreatedFile) }
+
+func testRetrySparesRecreatedFile(t *testing.T) {
 	inner := &recreated{}
 	err := ufs.Retry(h, inner, ufs.RetryOptions{Base: time.Millisecond}).Remove(t.Context(), "x")
 	if !dfs.IsKind(err, dfs.Unknown) || inner.removals != 1 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/tier"
@@ -14,7 +15,9 @@ import (
 )
 
 // TestConfig checks that New rejects invalid configurations and a directory that is in use.
-func TestConfig(t *testing.T) {
+func TestConfig(t *testing.T) { testenv.Virtual(t, testConfig) }
+
+func testConfig(t *testing.T) {
 	h := workertest.NewNode()
 	good := worker.Config{
 		Host: h, Dir: "/state", Address: "a:1", Masters: []string{"m:1"},

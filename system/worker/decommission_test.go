@@ -5,11 +5,14 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestWritesStopped checks that a decommissioning worker reports WritesStopped only after it has
 // reported all its blocks, and that it learns about decommissioning again after a restart.
-func TestWritesStopped(t *testing.T) {
+func TestWritesStopped(t *testing.T) { testenv.Virtual(t, testWritesStopped) }
+
+func testWritesStopped(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	closed := func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.writesStopped }

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
@@ -116,7 +117,9 @@ func TestInvalidIDFile(t *testing.T) {
 
 // TestMasterClientFailover checks which errors make the worker try another master, in which order,
 // and when it stops.
-func TestMasterClientFailover(t *testing.T) {
+func TestMasterClientFailover(t *testing.T) { testenv.Virtual(t, testMasterClientFailover) }
+
+func testMasterClientFailover(t *testing.T) {
 	failure := func(kind dfs.Kind) error { return dfs.Errorf(kind, "heartbeat", "", "injected error") }
 	hint := func(leader string) error { return &dfs.Error{Kind: dfs.NotLeader, Op: "heartbeat", Leader: leader} }
 	for _, test := range []struct {
@@ -281,7 +284,9 @@ func TestMountCache(t *testing.T) {
 
 // TestClosedMountCache checks that an under store that finishes opening after the cache was closed
 // is closed immediately.
-func TestClosedMountCache(t *testing.T) {
+func TestClosedMountCache(t *testing.T) { testenv.Virtual(t, testClosedMountCache) }
+
+func testClosedMountCache(t *testing.T) {
 	closed := 0
 	c := newMountCache(host.NewReal(), nil, func(context.Context, dfs.MountID) ([]*proto.Mount, error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "mounts", "", "no master")
@@ -338,7 +343,9 @@ func TestSplitFiles(t *testing.T) {
 
 // TestPersisterBounds checks that files beyond the queue limit fail with ResourceExhausted, that
 // each result is returned once, and that the oldest results are dropped at the limit.
-func TestPersisterBounds(t *testing.T) {
+func TestPersisterBounds(t *testing.T) { testenv.Virtual(t, testPersisterBounds) }
+
+func testPersisterBounds(t *testing.T) {
 	block := make(chan struct{})
 	w := &Worker{
 		h: host.NewReal(), log: slog.New(slog.DiscardHandler), c: Config{PersistConcurrency: 1},
@@ -465,7 +472,9 @@ func TestNextHeartbeatDelay(t *testing.T) {
 }
 
 // TestLargePersistResults checks that results that exceed one message are split among heartbeats.
-func TestLargePersistResults(t *testing.T) {
+func TestLargePersistResults(t *testing.T) { testenv.Virtual(t, testLargePersistResults) }
+
+func testLargePersistResults(t *testing.T) {
 	p := newPersister(&Worker{h: host.NewReal(), c: Config{PersistConcurrency: 1}})
 	large := &proto.WorkerCommand{Properties: make([]byte, dfs.MaxPropertiesBytes)}
 	for range maxResults {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/worker"
@@ -99,7 +100,7 @@ func TestPersistFailures(t *testing.T) {
 				return io.NopCloser(io.MultiReader(bytes.NewReader([]byte("abc")), failingReader{})), nil
 			}, dfs.Unknown},
 	} {
-		t.Run(test.name, func(t *testing.T) {
+		testenv.RunVirtual(t, test.name, func(t *testing.T) {
 			f := setup(t, 1)
 			f.stop()
 
@@ -154,6 +155,10 @@ func TestPersistFailures(t *testing.T) {
 // TestPersistContinuesBlockRemotely checks that a worker that has only the first page of a block
 // reads the rest from another worker when it persists the file.
 func TestPersistContinuesBlockRemotely(t *testing.T) {
+	testenv.Virtual(t, testPersistContinuesBlockRemotely)
+}
+
+func testPersistContinuesBlockRemotely(t *testing.T) {
 	f := setup(t, 1)
 	r := ref(1, 3*mib)
 	r.BlockSize = 4 * mib
@@ -188,7 +193,9 @@ func (failingReader) Read([]byte) (int, error) { return 0, errors.New("cut") }
 
 // TestCommands sends each kind of master command for a cached file and for an unknown file. It
 // checks that the commands take effect and that none blocks the commands after it.
-func TestCommands(t *testing.T) {
+func TestCommands(t *testing.T) { testenv.Virtual(t, testCommands) }
+
+func testCommands(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
@@ -219,7 +226,9 @@ func TestCommands(t *testing.T) {
 }
 
 // TestPersistOnce checks that repeated commands for a file that is being uploaded are ignored.
-func TestPersistOnce(t *testing.T) {
+func TestPersistOnce(t *testing.T) { testenv.Virtual(t, testPersistOnce) }
+
+func testPersistOnce(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()
 
@@ -271,7 +280,9 @@ func (w blockingStore) Create(ctx context.Context, path string, mode ufs.CreateO
 }
 
 // TestBatches checks registration and heartbeats with more blocks than fit in one message.
-func TestBatches(t *testing.T) {
+func TestBatches(t *testing.T) { testenv.Virtual(t, testBatches) }
+
+func testBatches(t *testing.T) {
 	const blocks = 12_000
 	f := setup(t, 1)
 	m := f.masters[0]
@@ -311,7 +322,7 @@ func TestPersistInBatches(t *testing.T) {
 		size       int64
 		concurrent int
 	}{"small": {1000, 16}, "large": {mib, 1}} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			f := setup(t, 1)
 			f.stop()
 			files := test.concurrent + 2

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
@@ -33,7 +34,9 @@ func (l *lateInventory) TakeChanges() (added, removed []blockstore.CachedFile, o
 
 // TestChangeWhileRegistering checks that a block added just after a registration has listed the
 // worker's blocks is reported in the first heartbeat.
-func TestChangeWhileRegistering(t *testing.T) {
+func TestChangeWhileRegistering(t *testing.T) { testenv.Virtual(t, testChangeWhileRegistering) }
+
+func testChangeWhileRegistering(t *testing.T) {
 	f := setup(t, 1)
 	f.stop()
 	f.start(func(c *worker.Config) {

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -332,7 +333,9 @@ func (f *fixture) read(r *proto.FileRef) ([]byte, error) {
 
 // TestAccessedFiles checks that each file that was read is reported to the leader once, as soon as
 // the leader has capacity.
-func TestAccessedFiles(t *testing.T) {
+func TestAccessedFiles(t *testing.T) { testenv.Virtual(t, testAccessedFiles) }
+
+func testAccessedFiles(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 
@@ -365,7 +368,9 @@ func TestAccessedFiles(t *testing.T) {
 }
 
 // TestFileLifecycle checks writing, reporting, persisting and freeing a file, across a restart.
-func TestFileLifecycle(t *testing.T) {
+func TestFileLifecycle(t *testing.T) { testenv.Virtual(t, testFileLifecycle) }
+
+func testFileLifecycle(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.worker != nil })
@@ -422,7 +427,9 @@ func TestFileLifecycle(t *testing.T) {
 }
 
 // TestFailover checks that the worker follows leader hints and registers with a new leader.
-func TestFailover(t *testing.T) {
+func TestFailover(t *testing.T) { testenv.Virtual(t, testFailover) }
+
+func testFailover(t *testing.T) {
 	f := setup(t, 3)
 	for _, m := range f.masters {
 		m.with(func() { m.leader = f.masters[2].address })
@@ -458,7 +465,9 @@ func TestFailover(t *testing.T) {
 
 // TestFailedHeartbeatIsResent checks that the block changes of a failed heartbeat reach the master
 // in the next heartbeat, without a new registration.
-func TestFailedHeartbeatIsResent(t *testing.T) {
+func TestFailedHeartbeatIsResent(t *testing.T) { testenv.Virtual(t, testFailedHeartbeatIsResent) }
+
+func testFailedHeartbeatIsResent(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
@@ -482,7 +491,9 @@ func TestFailedHeartbeatIsResent(t *testing.T) {
 }
 
 // TestOverflow checks that the worker registers again when its change set overflows.
-func TestOverflow(t *testing.T) {
+func TestOverflow(t *testing.T) { testenv.Virtual(t, testOverflow) }
+
+func testOverflow(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	f.wait("the registration", func() bool { m.mu.Lock(); defer m.mu.Unlock(); return m.beats > 0 })
@@ -505,7 +516,9 @@ func TestOverflow(t *testing.T) {
 }
 
 // TestPersistRemoteBlocks checks persisting a file of which this worker has one of three blocks.
-func TestPersistRemoteBlocks(t *testing.T) {
+func TestPersistRemoteBlocks(t *testing.T) { testenv.Virtual(t, testPersistRemoteBlocks) }
+
+func testPersistRemoteBlocks(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	r := ref(4, 6*mib)
@@ -547,7 +560,9 @@ func TestPersistRemoteBlocks(t *testing.T) {
 }
 
 // TestMounts checks that an under store is opened once and closed after its mount is removed.
-func TestMounts(t *testing.T) {
+func TestMounts(t *testing.T) { testenv.Virtual(t, testMounts) }
+
+func testMounts(t *testing.T) {
 	f := setup(t, 1)
 	m := f.masters[0]
 	e := ufstest.Put(t.Context(), t, f.under, "f9", content(9, 3*mib))

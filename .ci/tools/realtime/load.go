@@ -16,7 +16,8 @@ import (
 const module = "github.com/forebay/forebay/"
 
 var (
-	testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
+	// Examples cannot have virtual time, so make test skips them.
+	testName = regexp.MustCompile(`^(Test|Fuzz)`)
 	// supportPath matches the packages that exist for tests, such as testenv and ufstest/s3fake.
 	supportPath = regexp.MustCompile(`(^|/)(testenv|testcluster|[a-z]+test)(/|$)`)
 )

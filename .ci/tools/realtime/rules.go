@@ -12,7 +12,10 @@ const smokeTest = "system/node/testcluster/smoke_test.go"
 
 // virtualTime lists the functions that run their arguments in virtual time. So does a function that
 // is given one of them, as a conformance suite is.
-var virtualTime = []string{"system/testenv.Virtual", "system/testenv.RunVirtual", "testing/synctest.Test"}
+var virtualTime = []string{
+	"system/testenv.Virtual", "system/testenv.RunVirtual", "testing/synctest.Test",
+	"system/journal/journaltest.Run", "system/master/inodestore/inodestoretest.Run",
+}
 
 // clock lists what uses the real clock or network, unless it is called in virtual time.
 var clock = []string{

@@ -7,11 +7,14 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestAdmissionShares checks that a busy bucket does not exclude its user's other buckets, and that
 // a user who is busy in many buckets does not exclude another user.
-func TestAdmissionShares(t *testing.T) {
+func TestAdmissionShares(t *testing.T) { testenv.Virtual(t, testAdmissionShares) }
+
+func testAdmissionShares(t *testing.T) {
 	const requests = 4
 	c, err := client.New(client.Config{Masters: []string{"127.0.0.1:1"}}) // It never connects.
 	if err != nil {

@@ -10,11 +10,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestACLsAreCopied checks that a job copies ACLs, and that no copy gives the group the permissions
 // of the ACL mask.
-func TestACLsAreCopied(t *testing.T) {
+func TestACLsAreCopied(t *testing.T) { testenv.Virtual(t, testACLsAreCopied) }
+
+func testACLsAreCopied(t *testing.T) {
 	const list = "user::rwx,user:ann:rwx,group::---,mask::rwx,other::---"
 	c := connect(t)
 	ctx := t.Context()

@@ -40,7 +40,9 @@ func archiving(ctx context.Context, c *client.Client) *proto.ReportTaskRequest {
 
 // TestArchive checks that archived content is readable at its old path, keeps its owner, mode and
 // time, and is skipped by a second run.
-func TestArchive(t *testing.T) {
+func TestArchive(t *testing.T) { testenv.Virtual(t, testArchive) }
+
+func testArchive(t *testing.T) {
 	testenv.NeedRoot(t)
 	c := connect(t)
 	ctx := t.Context()
@@ -110,7 +112,9 @@ func TestArchive(t *testing.T) {
 }
 
 // TestArchiveAndWriters checks that a file that is overwritten during the copy is not replaced.
-func TestArchiveAndWriters(t *testing.T) {
+func TestArchiveAndWriters(t *testing.T) { testenv.Virtual(t, testArchiveAndWriters) }
+
+func testArchiveAndWriters(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	mount(t, c, "/hot")
@@ -138,7 +142,9 @@ func TestArchiveAndWriters(t *testing.T) {
 
 // TestArchiveToAnotherPlace checks that a symbolic link left by an interrupted archive run is
 // recreated, not reused, if it points to an old destination.
-func TestArchiveToAnotherPlace(t *testing.T) {
+func TestArchiveToAnotherPlace(t *testing.T) { testenv.Virtual(t, testArchiveToAnotherPlace) }
+
+func testArchiveToAnotherPlace(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	mount(t, c, "/hot")

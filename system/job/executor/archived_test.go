@@ -128,7 +128,6 @@ func (s *stores) rot(mount, name string) {
 // to content in another under store. They must operate on the content, never lose it, and remove it
 // together with the link.
 func TestArchivedFiles(t *testing.T) {
-	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -276,7 +275,7 @@ func TestArchivedFiles(t *testing.T) {
 			s.job(job.Copy, "/hot/d", "/other/d", 1)
 		}, nil, files{}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			s := newStores(t)
 			c.do(s)
 
@@ -296,7 +295,9 @@ func TestArchivedFiles(t *testing.T) {
 
 // TestMarksNeedSuperuser checks that ordinary users cannot forge or remove the xattrs that tie an
 // archived file's symbolic link to its content.
-func TestMarksNeedSuperuser(t *testing.T) {
+func TestMarksNeedSuperuser(t *testing.T) { testenv.Virtual(t, testMarksNeedSuperuser) }
+
+func testMarksNeedSuperuser(t *testing.T) {
 	testenv.NeedRoot(t)
 	s := newStores(t)
 	const link, content = "/hot/d/log", "/cold/hot/d/log"
@@ -321,7 +322,9 @@ func TestMarksNeedSuperuser(t *testing.T) {
 
 // TestTargetStoreDecides checks that a job copies a file again if the copy is missing or corrupt in
 // the target's under store, even though the namespace or the cache still has it.
-func TestTargetStoreDecides(t *testing.T) {
+func TestTargetStoreDecides(t *testing.T) { testenv.Virtual(t, testTargetStoreDecides) }
+
+func testTargetStoreDecides(t *testing.T) {
 	s := newStores(t)
 	s.put("/other/d/f", "right")
 
@@ -342,7 +345,9 @@ func TestTargetStoreDecides(t *testing.T) {
 
 // TestListingsWarn checks the warnings for unmatched patterns, symbolic links and loads that exceed
 // the cache.
-func TestListingsWarn(t *testing.T) {
+func TestListingsWarn(t *testing.T) { testenv.Virtual(t, testListingsWarn) }
+
+func testListingsWarn(t *testing.T) {
 	s := newStores(t)
 	s.must(s.c.Symlink(t.Context(), "/hot/d", "/other/link"))
 	large := filepath.Join(s.dirs["/other"], "large")

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // write creates files that contain their own paths.
@@ -43,7 +44,9 @@ func work(t *testing.T, c *client.Client, spec *proto.JobSpec) *proto.ReportTask
 
 // TestExtraNeedsASource checks that a copy job removes nothing from its target once its source
 // directory has disappeared.
-func TestExtraNeedsASource(t *testing.T) {
+func TestExtraNeedsASource(t *testing.T) { testenv.Virtual(t, testExtraNeedsASource) }
+
+func testExtraNeedsASource(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/a/both", "/a/file", "/b/both", "/b/only", "/b/file/below")
 
@@ -71,6 +74,10 @@ func TestExtraNeedsASource(t *testing.T) {
 // TestReadOnlyDirectoriesAreCopied checks that any user can copy a directory that is not writable
 // by its owner.
 func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
+	testenv.Virtual(t, testReadOnlyDirectoriesAreCopied)
+}
+
+func testReadOnlyDirectoriesAreCopied(t *testing.T) {
 	root := connect(t)
 	ctx := t.Context()
 	write(t, root, "/a/closed/deep/file", "/mine/x")
@@ -104,8 +111,9 @@ func TestReadOnlyDirectoriesAreCopied(t *testing.T) {
 }
 
 // TestActions checks each job kind on files in each state, and that a second run changes nothing.
-func TestActions(t *testing.T) {
-	t.Parallel()
+func TestActions(t *testing.T) { testenv.Virtual(t, testActions) }
+
+func testActions(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -179,7 +187,9 @@ func TestActions(t *testing.T) {
 }
 
 // TestEnforce checks that policies are applied once and that compliant files are unchanged.
-func TestEnforce(t *testing.T) {
+func TestEnforce(t *testing.T) { testenv.Virtual(t, testEnforce) }
+
+func testEnforce(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/d/a", "/d/b", "/d/c")
 	if err := c.WriteFile(t.Context(), "/d/volatile", []byte("x"),
@@ -225,7 +235,9 @@ func TestEnforce(t *testing.T) {
 
 // TestListings checks that listings find all files, and that a missing root fails a user's job but
 // not a system job.
-func TestListings(t *testing.T) {
+func TestListings(t *testing.T) { testenv.Virtual(t, testListings) }
+
+func testListings(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/a/1", "/a/d/2", "/a/d/3", "/b/4", "/b/x")
 	if err := c.Mkdir(t.Context(), "/a/empty"); err != nil {
@@ -269,7 +281,9 @@ func TestListings(t *testing.T) {
 
 // TestTasksWithPaths checks that missing files are skipped, and that an unknown action is a
 // permanent error.
-func TestTasksWithPaths(t *testing.T) {
+func TestTasksWithPaths(t *testing.T) { testenv.Virtual(t, testTasksWithPaths) }
+
+func testTasksWithPaths(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/d/a", "/d/b")
 
@@ -291,7 +305,9 @@ func TestTasksWithPaths(t *testing.T) {
 }
 
 // TestMovesBetweenStores checks which attributes a move preserves, and that the source is removed.
-func TestMovesBetweenStores(t *testing.T) {
+func TestMovesBetweenStores(t *testing.T) { testenv.Virtual(t, testMovesBetweenStores) }
+
+func testMovesBetweenStores(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	other := t.TempDir()
@@ -371,7 +387,9 @@ func TestMovesBetweenStores(t *testing.T) {
 
 // TestMoveSparesLateOverwrite checks that a move does not remove a source file that was overwritten
 // after the job last checked it.
-func TestMoveSparesLateOverwrite(t *testing.T) {
+func TestMoveSparesLateOverwrite(t *testing.T) { testenv.Virtual(t, testMoveSparesLateOverwrite) }
+
+func testMoveSparesLateOverwrite(t *testing.T) {
 	c := connect(t)
 	write(t, c, "/source", "/copy")
 	checked := stat(t, c, "/source")

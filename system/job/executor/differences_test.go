@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // changeStore removes and creates files directly in an under store.
@@ -37,7 +38,9 @@ func changeStore(t *testing.T, dir string, remove []string, files ...string) {
 // TestCheckOfOtherTypes runs a check job on paths that are a file in the under store and a
 // directory in the namespace, or the reverse. A repair must resolve such a mismatch only if no
 // namespace entry would be lost, and a later check must report only the unrepaired paths.
-func TestCheckOfOtherTypes(t *testing.T) {
+func TestCheckOfOtherTypes(t *testing.T) { testenv.Virtual(t, testCheckOfOtherTypes) }
+
+func testCheckOfOtherTypes(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	dir := t.TempDir()
@@ -102,7 +105,9 @@ func TestCheckOfOtherTypes(t *testing.T) {
 
 // TestCheckRetries checks that a retried comparison does not sync the namespace, and so still finds
 // the difference.
-func TestCheckRetries(t *testing.T) {
+func TestCheckRetries(t *testing.T) { testenv.Virtual(t, testCheckRetries) }
+
+func testCheckRetries(t *testing.T) {
 	c := connect(t)
 	dir := mount(t, c, "/m")
 	write(t, c, "/m/f")
@@ -125,7 +130,9 @@ func TestCheckRetries(t *testing.T) {
 
 // TestCheckCannotConfirm checks that a check job does not report success if it finds an apparent
 // difference and then loses permission to recheck it.
-func TestCheckCannotConfirm(t *testing.T) {
+func TestCheckCannotConfirm(t *testing.T) { testenv.Virtual(t, testCheckCannotConfirm) }
+
+func testCheckCannotConfirm(t *testing.T) {
 	root := connect(t)
 	ctx := t.Context()
 	dir := mount(t, root, "/m")

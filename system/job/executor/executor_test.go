@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/node"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // connect starts a small cluster and returns a superuser's client.
@@ -58,7 +59,9 @@ func connect(t *testing.T) *client.Client {
 // TestWalksVisitEverythingOnce checks that walks over adjacent ranges of paths together visit the
 // same entries, in the same order, as one whole walk. This must hold even if a range's boundary
 // path does not exist.
-func TestWalksVisitEverythingOnce(t *testing.T) {
+func TestWalksVisitEverythingOnce(t *testing.T) { testenv.Virtual(t, testWalksVisitEverythingOnce) }
+
+func testWalksVisitEverythingOnce(t *testing.T) {
 	c := connect(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	names := []string{"a", "a-b", "a b", "b", "é", "c.x"}
@@ -111,7 +114,9 @@ func TestWalksVisitEverythingOnce(t *testing.T) {
 
 // TestCopiesAreMadeOnce checks that a file is copied again only if the source or the copy has
 // changed.
-func TestCopiesAreMadeOnce(t *testing.T) {
+func TestCopiesAreMadeOnce(t *testing.T) { testenv.Virtual(t, testCopiesAreMadeOnce) }
+
+func testCopiesAreMadeOnce(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	write := func(p dfs.Path, text string) {
@@ -156,7 +161,9 @@ func TestCopiesAreMadeOnce(t *testing.T) {
 }
 
 // TestObstacles checks that each conflicting path is reported and that the rest is copied.
-func TestObstacles(t *testing.T) {
+func TestObstacles(t *testing.T) { testenv.Virtual(t, testObstacles) }
+
+func testObstacles(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	for _, p := range []dfs.Path{"/a/file", "/a/dir/x", "/a/good", "/b/file/x", "/b/dir"} {
@@ -190,7 +197,9 @@ func TestObstacles(t *testing.T) {
 
 // TestMoveKeepsLateFiles checks that a file that is added after the walk stays in the source and is
 // reported.
-func TestMoveKeepsLateFiles(t *testing.T) {
+func TestMoveKeepsLateFiles(t *testing.T) { testenv.Virtual(t, testMoveKeepsLateFiles) }
+
+func testMoveKeepsLateFiles(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	for i := range 5 {
@@ -232,7 +241,9 @@ func tree(t *testing.T, c *client.Client, root dfs.Path) string {
 
 // TestPrune checks that extra entries are removed and counted, that a dry run removes nothing, and
 // that a missing source is an error.
-func TestPrune(t *testing.T) {
+func TestPrune(t *testing.T) { testenv.Virtual(t, testPrune) }
+
+func testPrune(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	for _, p := range []dfs.Path{
@@ -273,7 +284,9 @@ func TestPrune(t *testing.T) {
 
 // TestVerify checks that a copy job with Verify set replaces a copy whose content differs, even
 // though the copy's xattr marks it as up to date.
-func TestVerify(t *testing.T) {
+func TestVerify(t *testing.T) { testenv.Virtual(t, testVerify) }
+
+func testVerify(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/a"}, Target: "/b", Verify: true}

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // tenants is a cluster whose stores /hot and /cold are open to all. ann and eve share one group.
@@ -65,7 +66,9 @@ func (f tenants) private(p string) {
 }
 
 // TestArchiveStaysPrivate checks that no change of directories opens an archived file.
-func TestArchiveStaysPrivate(t *testing.T) {
+func TestArchiveStaysPrivate(t *testing.T) { testenv.Virtual(t, testArchiveStaysPrivate) }
+
+func testArchiveStaysPrivate(t *testing.T) {
 	f := newTenants(t)
 	ctx := t.Context()
 	write(t, f.ann, "/hot/closed/old", "/hot/above/policy/f", "/hot/restored/f")
@@ -121,7 +124,9 @@ func TestArchiveStaysPrivate(t *testing.T) {
 
 // TestCopiesStayPrivate checks that a copy gains no readers from its directory, its creator's group
 // or the entry that it replaces.
-func TestCopiesStayPrivate(t *testing.T) {
+func TestCopiesStayPrivate(t *testing.T) { testenv.Virtual(t, testCopiesStayPrivate) }
+
+func testCopiesStayPrivate(t *testing.T) {
 	f := newTenants(t)
 	ctx := t.Context()
 	copyAs := func(c *client.Client, source, target string) *proto.ReportTaskRequest {
@@ -170,7 +175,9 @@ func TestCopiesStayPrivate(t *testing.T) {
 }
 
 // TestQuotasSurviveJobs checks that neither a move nor a sync drops a quota.
-func TestQuotasSurviveJobs(t *testing.T) {
+func TestQuotasSurviveJobs(t *testing.T) { testenv.Virtual(t, testQuotasSurviveJobs) }
+
+func testQuotasSurviveJobs(t *testing.T) {
 	f := newTenants(t)
 	ctx := t.Context()
 	write(t, f.ann, "/hot/d/limited/f", "/hot/other/f")
@@ -192,7 +199,9 @@ func TestQuotasSurviveJobs(t *testing.T) {
 
 // TestTargetCannotBeRedirected checks that a user who swaps a private directory of the target for
 // another one does not receive the files that it protects.
-func TestTargetCannotBeRedirected(t *testing.T) {
+func TestTargetCannotBeRedirected(t *testing.T) { testenv.Virtual(t, testTargetCannotBeRedirected) }
+
+func testTargetCannotBeRedirected(t *testing.T) {
 	f := newTenants(t)
 	ctx := t.Context()
 	write(t, f.ann, "/hot/closed/open/f")
@@ -228,6 +237,10 @@ func TestTargetCannotBeRedirected(t *testing.T) {
 // TestReplacedEntriesLoseTheirOwner swaps the entries of two users without accounts in a store,
 // where they have the same owner and mode.
 func TestReplacedEntriesLoseTheirOwner(t *testing.T) {
+	testenv.Virtual(t, testReplacedEntriesLoseTheirOwner)
+}
+
+func testReplacedEntriesLoseTheirOwner(t *testing.T) {
 	f := newTenants(t)
 	ctx := t.Context()
 	dir := t.TempDir()

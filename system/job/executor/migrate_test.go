@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // attached describes everything that is attached to the paths of a tree.
@@ -49,6 +50,10 @@ func attached(t *testing.T, c *client.Client, root dfs.Path) string {
 // TestMigrationKeepsAttachments checks that a migration keeps all that is attached to a path, also
 // if that changes after the file was copied, and that it refuses at once what it cannot keep.
 func TestMigrationKeepsAttachments(t *testing.T) {
+	testenv.Virtual(t, testMigrationKeepsAttachments)
+}
+
+func testMigrationKeepsAttachments(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	must := func(errs ...error) {

@@ -6,11 +6,14 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/job/executor"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestStoppedWorkIsNotDone checks that the final report of a stopped executor does not count
 // abandoned files as done.
-func TestStoppedWorkIsNotDone(t *testing.T) {
+func TestStoppedWorkIsNotDone(t *testing.T) { testenv.Virtual(t, testStoppedWorkIsNotDone) }
+
+func testStoppedWorkIsNotDone(t *testing.T) {
 	c := connect(t)
 	if err := c.WriteFile(t.Context(), "/file", []byte("x")); err != nil {
 		t.Fatal(err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // Cluster is a set of members under test. Each test creates its own.
@@ -51,12 +52,12 @@ const waitTimeout = 30 * time.Second
 
 var background = context.Background()
 
-// Run runs the conformance suite. It skips the restart tests unless d.Durable is set, and the
-// replication tests unless d.Members is greater than 1.
+// Run runs the conformance suite in virtual time. It skips the restart tests unless d.Durable is
+// set, and the replication tests unless d.Members is greater than 1.
 func Run(t *testing.T, d Driver) {
 	run := func(name string, applies bool, test func(*testing.T, *env)) {
 		if applies {
-			t.Run(name, func(t *testing.T) {
+			testenv.RunVirtual(t, name, func(t *testing.T) {
 				c := d.New(t)
 				body := func() {
 					e := newEnv(t, d, c)

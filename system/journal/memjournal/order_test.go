@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/journaltest"
 	"github.com/forebay/forebay/system/journal/memjournal"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestTimedOutProposalsLeaveNoGap checks that proposals that time out on a full queue consume no
@@ -73,6 +74,10 @@ func TestTimedOutProposalsLeaveNoGap(t *testing.T) {
 // TestCanceledWaitKeepsProposal checks that a canceled Wait or Barrier returns the context's error,
 // and that the proposal is still applied.
 func TestCanceledWaitKeepsProposal(t *testing.T) {
+	testenv.Virtual(t, testCanceledWaitKeepsProposal)
+}
+
+func testCanceledWaitKeepsProposal(t *testing.T) {
 	sm := journaltest.NewRecorder(host.NewReal())
 	j := memjournal.Open(host.NewReal(), sm)
 	release := sm.Hold()
@@ -98,7 +103,9 @@ func TestCanceledWaitKeepsProposal(t *testing.T) {
 
 // TestSingleMember checks that membership changes are unsupported, and that Snapshot, Status and a
 // restart reflect the state machine.
-func TestSingleMember(t *testing.T) {
+func TestSingleMember(t *testing.T) { testenv.Virtual(t, testSingleMember) }
+
+func testSingleMember(t *testing.T) {
 	sm := journaltest.NewRecorder(host.NewReal())
 	j := memjournal.Open(host.NewReal(), sm)
 	defer func() { _ = j.Close() }()
@@ -139,7 +146,9 @@ func TestSingleMember(t *testing.T) {
 
 // TestConcurrentClose checks that calls racing with Close succeed or return Unavailable, and that
 // every acknowledged entry is applied when Close returns.
-func TestConcurrentClose(t *testing.T) {
+func TestConcurrentClose(t *testing.T) { testenv.Virtual(t, testConcurrentClose) }
+
+func testConcurrentClose(t *testing.T) {
 	for range 20 {
 		sm := journaltest.NewRecorder(host.NewReal())
 		j := memjournal.Open(host.NewReal(), sm)

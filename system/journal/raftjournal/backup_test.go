@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // takeBackup proposes entries on a single member, and returns its backup and the last entry's
@@ -47,7 +48,9 @@ func takeBackup(t *testing.T, entries int) (backup []byte, index uint64) {
 
 // TestRestoreBootstrapsCluster checks that members restored from one backup elect a leader, have
 // the backup's entries, and accept new ones.
-func TestRestoreBootstrapsCluster(t *testing.T) {
+func TestRestoreBootstrapsCluster(t *testing.T) { testenv.Virtual(t, testRestoreBootstrapsCluster) }
+
+func testRestoreBootstrapsCluster(t *testing.T) {
 	backup, index := takeBackup(t, 20)
 	c := newCluster(t, 3, nil)
 	var machines []*journaltest.Recorder
@@ -88,7 +91,9 @@ func TestRestoreBootstrapsCluster(t *testing.T) {
 }
 
 // TestRestoreDamaged checks that a truncated or modified backup is rejected and leaves no snapshot.
-func TestRestoreDamaged(t *testing.T) {
+func TestRestoreDamaged(t *testing.T) { testenv.Virtual(t, testRestoreDamaged) }
+
+func testRestoreDamaged(t *testing.T) {
 	backup, _ := takeBackup(t, 3)
 	config := newCluster(t, 1, nil).config(0)
 	check := func(what string, damaged []byte) {

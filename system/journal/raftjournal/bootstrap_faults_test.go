@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // lockedWriteHook is a writeHook that is safe for concurrent use.
@@ -33,7 +34,9 @@ func (l *lockedWriteHook) MaybeError(op errorfs.Op) error {
 
 // TestCrashInFirstStart checks that a member restarts with all acknowledged entries after a crash
 // at any write during its first start and first proposals.
-func TestCrashInFirstStart(t *testing.T) {
+func TestCrashInFirstStart(t *testing.T) { testenv.Virtual(t, testCrashInFirstStart) }
+
+func testCrashInFirstStart(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 8))
 	disk := vfs.NewCrashableMem()
 	type crash struct {
@@ -98,7 +101,9 @@ func TestCrashInFirstStart(t *testing.T) {
 
 // TestFirstStartOnFullDisk checks that after any write of a first start fails, the same directory
 // can be opened without manual cleanup.
-func TestFirstStartOnFullDisk(t *testing.T) {
+func TestFirstStartOnFullDisk(t *testing.T) { testenv.Virtual(t, testFirstStartOnFullDisk) }
+
+func testFirstStartOnFullDisk(t *testing.T) {
 	for step, failed := 0, true; failed; step++ {
 		failed = false
 		disk := vfs.NewMem()
@@ -147,6 +152,10 @@ func TestFirstStartOnFullDisk(t *testing.T) {
 // TestAllMembersCrashInFirstStart checks that a leader is elected after all members crash between
 // saving term 1 and appending the initial configuration.
 func TestAllMembersCrashInFirstStart(t *testing.T) {
+	testenv.Virtual(t, testAllMembersCrashInFirstStart)
+}
+
+func testAllMembersCrashInFirstStart(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	for i := range 3 {
 		config := c.config(i)

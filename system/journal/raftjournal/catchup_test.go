@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // oldEntries returns an AppendEntries request for a lagging follower. It holds the first entries of
@@ -63,7 +64,9 @@ func TestCatchUpLimiter(t *testing.T) {
 
 // TestTrailingLogsStable checks that the number of log entries retained behind a snapshot does not
 // keep shrinking over successive snapshots.
-func TestTrailingLogsStable(t *testing.T) {
+func TestTrailingLogsStable(t *testing.T) { testenv.Virtual(t, testTrailingLogsStable) }
+
+func testTrailingLogsStable(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	c.TrailingLogs, c.TrailingBytes = 1<<20, 4<<10
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))

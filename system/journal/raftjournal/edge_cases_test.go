@@ -19,11 +19,14 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestSlotReleasedOnce checks that a proposal releases the semaphore Journal.slots exactly once,
 // and that only its first result counts. It tries several orders of completion and shutdown.
-func TestSlotReleasedOnce(t *testing.T) {
+func TestSlotReleasedOnce(t *testing.T) { testenv.Virtual(t, testSlotReleasedOnce) }
+
+func testSlotReleasedOnce(t *testing.T) {
 	h := host.NewReal()
 	first, second := errors.New("first"), errors.New("second")
 	for name, steps := range map[string]func(j *Journal, p *pending){
@@ -79,7 +82,9 @@ func TestSlotReleasedOnce(t *testing.T) {
 
 // TestReceiver checks the receiving side of a snapshot transfer. Complete files are kept for a
 // retry if the stream is interrupted, but not if the disk fails. Write must report disk errors.
-func TestReceiver(t *testing.T) {
+func TestReceiver(t *testing.T) { testenv.Virtual(t, testReceiver) }
+
+func testReceiver(t *testing.T) {
 	source := fileSystem{vfs.NewMem()}
 	makeTree(t, source, "/from", map[string][]byte{"a": []byte("aa"), "b": bytes.Repeat([]byte("b"), 5000)})
 	var stream bytes.Buffer
@@ -126,7 +131,9 @@ func TestReceiver(t *testing.T) {
 
 // TestNewestSnapshotWins checks that when a crash leaves several snapshots, the one with the
 // highest index and term is kept and the rest are removed.
-func TestNewestSnapshotWins(t *testing.T) {
+func TestNewestSnapshotWins(t *testing.T) { testenv.Virtual(t, testNewestSnapshotWins) }
+
+func testNewestSnapshotWins(t *testing.T) {
 	type at struct{ index, term uint64 }
 	for _, order := range [][]at{
 		{{9, 1}, {10, 1}}, {{10, 1}, {9, 1}}, {{100, 2}, {99, 7}, {9, 9}}, {{7, 3}, {7, 12}, {7, 4}},

@@ -18,7 +18,9 @@ func oneSecondTimeouts(c *Config) {
 // TestFailureDetector checks that no election starts if only one follower suspects that the leader
 // has exited. When the leader really exits, a single election must replace it within the heartbeat
 // timeout.
-func TestFailureDetector(t *testing.T) {
+func TestFailureDetector(t *testing.T) { testenv.Virtual(t, testFailureDetector) }
+
+func testFailureDetector(t *testing.T) {
 	c, leader := startMembers(t, 3, oneSecondTimeouts)
 	old := c.running[leader]
 	term := old.raft.CurrentTerm()
@@ -58,7 +60,9 @@ func TestFailureDetector(t *testing.T) {
 
 // TestGrantsPreVote checks that a member grants a pre-vote only if it suspects that the leader has
 // exited, and the candidate is a voter with an up-to-date log.
-func TestGrantsPreVote(t *testing.T) {
+func TestGrantsPreVote(t *testing.T) { testenv.Virtual(t, testGrantsPreVote) }
+
+func testGrantsPreVote(t *testing.T) {
 	c, leader := startMembers(t, 3, oneSecondTimeouts)
 	j, candidate := c.running[(leader+1)%3], c.members[(leader+2)%3].ID
 	id := raft.ServerID(c.members[leader].ID)

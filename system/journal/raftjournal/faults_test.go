@@ -21,6 +21,7 @@ import (
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // diskHost is a host with a replaced file system.
@@ -88,8 +89,9 @@ func wantEntries(t *testing.T, sm *journaltest.Recorder, prefix string, count in
 
 // TestCrash checks that every acknowledged entry survives a machine crash while segments rotate and
 // snapshots trim the log.
-func TestCrash(t *testing.T) {
-	t.Parallel()
+func TestCrash(t *testing.T) { testenv.Virtual(t, testCrash) }
+
+func testCrash(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -103,6 +105,7 @@ func TestCrash(t *testing.T) {
 
 	rng := rand.New(rand.NewPCG(8, 9))
 	for i := range 400 {
+		time.Sleep(time.Millisecond) // Every fifth proposal races with the timer of snapshots.
 		p := j.Propose(testContext(t), fmt.Appendf(nil, "e%d", i))
 		if i%10 != 9 {
 			if _, err := p.Wait(testContext(t)); err != nil {
@@ -193,14 +196,13 @@ func (f faultyFile) SyncData() error {
 // TestDiskFull checks that proposals fail with NoSpace while the disk is full, that the journal
 // recovers when space is freed, and that exactly the acknowledged entries remain.
 func TestDiskFull(t *testing.T) {
-	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}
 	for _, how := range []string{"nothing", "torn", "unsynced"} {
 		// With large entries, the failure also hits segment rotations.
 		for _, entryBytes := range []int{10, 3000} {
-			t.Run(fmt.Sprint(how, entryBytes), func(t *testing.T) { testDiskFull(t, how, entryBytes) })
+			testenv.RunVirtual(t, fmt.Sprint(how, entryBytes), func(t *testing.T) { testDiskFull(t, how, entryBytes) })
 		}
 	}
 }
@@ -266,7 +268,9 @@ func testDiskFull(t *testing.T, how string, entryBytes int) {
 
 // TestVoteCannotBeSaved checks that a member that cannot save its term blocks instead of panicking,
 // resumes afterwards, and can be closed while blocked.
-func TestVoteCannotBeSaved(t *testing.T) {
+func TestVoteCannotBeSaved(t *testing.T) { testenv.Virtual(t, testVoteCannotBeSaved) }
+
+func testVoteCannotBeSaved(t *testing.T) {
 	fs := &faultyFS{FS: vfs.NewMem()}
 	c := singleMemberConfig(fs)
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
@@ -346,7 +350,9 @@ func wantCorrupted(t *testing.T, err error, dir string) {
 }
 
 // TestDamagedEntry checks that Open detects a flipped bit in an entry.
-func TestDamagedEntry(t *testing.T) {
+func TestDamagedEntry(t *testing.T) { testenv.Virtual(t, testDamagedEntry) }
+
+func testDamagedEntry(t *testing.T) {
 	c, _ := damagedLog(t, func(data []byte) []byte {
 		at := strings.Index(string(data), "number 7")
 		data[at] ^= 1
@@ -360,7 +366,9 @@ func TestDamagedEntry(t *testing.T) {
 }
 
 // TestTornTail checks that a torn write after the last acknowledged entry is discarded.
-func TestTornTail(t *testing.T) {
+func TestTornTail(t *testing.T) { testenv.Virtual(t, testTornTail) }
+
+func testTornTail(t *testing.T) {
 	c, _ := damagedLog(t, func(data []byte) []byte {
 		end := strings.LastIndex(string(data), "number 19")
 		for end++; end < len(data) && string(data[end:end+16]) != strings.Repeat("\x00", 16); end++ {
@@ -382,7 +390,9 @@ func TestTornTail(t *testing.T) {
 
 // TestTruncatedTail checks that Open fails if a truncated segment lost entries that the state
 // machine has applied.
-func TestTruncatedTail(t *testing.T) {
+func TestTruncatedTail(t *testing.T) { testenv.Virtual(t, testTruncatedTail) }
+
+func testTruncatedTail(t *testing.T) {
 	c, sm := damagedLog(t, func(data []byte) []byte {
 		return data[:strings.Index(string(data), "number 12")]
 	})
@@ -392,7 +402,9 @@ func TestTruncatedTail(t *testing.T) {
 
 // TestUnreadableWhileRunning checks that an entry that is damaged at run time stops the member, and
 // that every later call reports it.
-func TestUnreadableWhileRunning(t *testing.T) {
+func TestUnreadableWhileRunning(t *testing.T) { testenv.Virtual(t, testUnreadableWhileRunning) }
+
+func testUnreadableWhileRunning(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
 	awaitLeadership(t, j)
@@ -475,7 +487,9 @@ func flipBit(t *testing.T, fs fileSystem, name, text string) {
 	}
 }
 
-func TestInUse(t *testing.T) {
+func TestInUse(t *testing.T) { testenv.Virtual(t, testInUse) }
+
+func testInUse(t *testing.T) {
 	c := singleMemberConfig(nil)
 	c.Host = host.NewReal()
 	c.Dir = t.TempDir()
@@ -498,7 +512,9 @@ func TestInUse(t *testing.T) {
 	mustOpen(t, c, journaltest.NewRecorder(c.Host))
 }
 
-func TestConfigIsChecked(t *testing.T) {
+func TestConfigIsChecked(t *testing.T) { testenv.Virtual(t, testConfigIsChecked) }
+
+func testConfigIsChecked(t *testing.T) {
 	good := singleMemberConfig(vfs.NewMem())
 	for name, change := range map[string]func(*Config){
 		"no host":             func(c *Config) { c.Host = nil },
@@ -525,7 +541,7 @@ func TestAutomaticTrim(t *testing.T) {
 			c.TrailingBytes = 4 << 10
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			c := singleMemberConfig(vfs.NewMem())
 			c.Timing.TrimInterval = 2 * time.Millisecond
 			tune(&c)
@@ -556,7 +572,9 @@ func TestAutomaticTrim(t *testing.T) {
 
 // TestSnapshotIsNotConsumed checks that a snapshot can be restored repeatedly and that restoring
 // leaves no temporary files.
-func TestSnapshotIsNotConsumed(t *testing.T) {
+func TestSnapshotIsNotConsumed(t *testing.T) { testenv.Virtual(t, testSnapshotIsNotConsumed) }
+
+func testSnapshotIsNotConsumed(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	sm := journaltest.NewRecorder(c.Host)
 	j := mustOpen(t, c, sm)
@@ -581,7 +599,9 @@ func TestSnapshotIsNotConsumed(t *testing.T) {
 	}
 }
 
-func TestEntryTooLarge(t *testing.T) {
+func TestEntryTooLarge(t *testing.T) { testenv.Virtual(t, testEntryTooLarge) }
+
+func testEntryTooLarge(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	j := mustOpen(t, c, journaltest.NewRecorder(c.Host))
 	awaitLeadership(t, j)

@@ -69,8 +69,9 @@ func wantRefusal(t *testing.T, err error, text ...string) {
 
 // TestBootstrapNeedsAllPeers checks that two empty members of three do not create a cluster while
 // the third is unreachable, unless ForceBootstrap is set.
-func TestBootstrapNeedsAllPeers(t *testing.T) {
-	t.Parallel()
+func TestBootstrapNeedsAllPeers(t *testing.T) { testenv.Virtual(t, testBootstrapNeedsAllPeers) }
+
+func testBootstrapNeedsAllPeers(t *testing.T) {
 	c := newCluster(t, 3, quiet)
 	c.start(t, 0)
 	c.start(t, 1)
@@ -96,7 +97,10 @@ func TestBootstrapNeedsAllPeers(t *testing.T) {
 // TestEmptyCreatorAndWipedMember checks that a creator that has never stored an entry cannot form a
 // majority with a wiped member, while the only member with the history is down.
 func TestEmptyCreatorAndWipedMember(t *testing.T) {
-	t.Parallel()
+	testenv.Virtual(t, testEmptyCreatorAndWipedMember)
+}
+
+func testEmptyCreatorAndWipedMember(t *testing.T) {
 	c, _ := startWithEntry(t, 3, quiet)
 	creator := c.running[0].admission.identity()
 	for i := range 3 {
@@ -120,8 +124,9 @@ func TestEmptyCreatorAndWipedMember(t *testing.T) {
 // TestRecoverFromLostMajority wipes two members of three. It checks that they do not bootstrap a
 // new cluster, even with ForceBootstrap, and that Recover rebuilds the cluster from the surviving
 // member.
-func TestRecoverFromLostMajority(t *testing.T) {
-	t.Parallel()
+func TestRecoverFromLostMajority(t *testing.T) { testenv.Virtual(t, testRecoverFromLostMajority) }
+
+func testRecoverFromLostMajority(t *testing.T) {
 	c, _ := startWithEntry(t, 3, func(c *Config) { quiet(c); c.ForceBootstrap = c.ID == "m2" })
 	before := c.running[2].Status().Cluster
 	_, err := Recover(c.config(2))
@@ -171,8 +176,9 @@ func TestRecoverFromLostMajority(t *testing.T) {
 
 // TestOldGenerationStops checks that members that were presumed lost cannot rejoin a recovered
 // cluster.
-func TestOldGenerationStops(t *testing.T) {
-	t.Parallel()
+func TestOldGenerationStops(t *testing.T) { testenv.Virtual(t, testOldGenerationStops) }
+
+func testOldGenerationStops(t *testing.T) {
 	c, _ := startWithEntry(t, 3, quiet)
 	for i := range 3 {
 		c.Kill(i)
@@ -193,8 +199,9 @@ func TestOldGenerationStops(t *testing.T) {
 
 // TestWrongDirectories checks that a member refuses to start on another member's directory, on a
 // copy of a running member's directory, or on a directory from another cluster.
-func TestWrongDirectories(t *testing.T) {
-	t.Parallel()
+func TestWrongDirectories(t *testing.T) { testenv.Virtual(t, testWrongDirectories) }
+
+func testWrongDirectories(t *testing.T) {
 	c, at := startWithEntry(t, 3, quiet)
 	i := (at + 1) % 3
 	ours := c.running[at].Status().Cluster.ID.String()
@@ -236,8 +243,9 @@ func TestWrongDirectories(t *testing.T) {
 // TestWipedFirstMemberRejoins grows a cluster from one member to three and then wipes the first
 // member. Although its configuration lists no other peers, it must rejoin the cluster instead of
 // creating a second one.
-func TestWipedFirstMemberRejoins(t *testing.T) {
-	t.Parallel()
+func TestWipedFirstMemberRejoins(t *testing.T) { testenv.Virtual(t, testWipedFirstMemberRejoins) }
+
+func testWipedFirstMemberRejoins(t *testing.T) {
 	c, _ := startWithEntry(t, 1, quiet)
 	c.members = append(c.members, journal.Member{ID: "m2", Address: freeAddress(t)})
 	c.running = append(c.running, nil)
@@ -265,7 +273,10 @@ func TestWipedFirstMemberRejoins(t *testing.T) {
 // TestMembershipKeepsLiveMajority checks that while one member of three is dead, the leader refuses
 // membership changes that are invalid or would leave no live majority.
 func TestMembershipKeepsLiveMajority(t *testing.T) {
-	t.Parallel()
+	testenv.Virtual(t, testMembershipKeepsLiveMajority)
+}
+
+func testMembershipKeepsLiveMajority(t *testing.T) {
 	c, at := startWithEntry(t, 3, quiet)
 	j := c.running[at]
 	live := c.members[(at+1)%3]
@@ -295,8 +306,9 @@ func TestMembershipKeepsLiveMajority(t *testing.T) {
 
 // TestUnhealthyLeaderStepsDown checks that leadership moves to the only member with free disk
 // space.
-func TestUnhealthyLeaderStepsDown(t *testing.T) {
-	t.Parallel()
+func TestUnhealthyLeaderStepsDown(t *testing.T) { testenv.Virtual(t, testUnhealthyLeaderStepsDown) }
+
+func testUnhealthyLeaderStepsDown(t *testing.T) {
 	var healthy atomic.Pointer[string]
 	c, at := startWithEntry(t, 3, func(c *Config) {
 		quiet(c)

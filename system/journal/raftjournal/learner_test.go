@@ -43,7 +43,9 @@ func (e logCounter) WithAttrs(a []slog.Attr) slog.Handler {
 
 // TestWipedMemberGivesNoVote checks that a member that lost its disk does not vote for a lagging
 // member. Electing that member would lose acknowledged entries that only the stopped leader has.
-func TestWipedMemberGivesNoVote(t *testing.T) {
+func TestWipedMemberGivesNoVote(t *testing.T) { testenv.Virtual(t, testWipedMemberGivesNoVote) }
+
+func testWipedMemberGivesNoVote(t *testing.T) {
 	var refusals atomic.Int64
 	c := newCluster(t, 3, func(config *Config) {
 		config.Logger = slog.New(logCounter{config.Logger.Handler(), learnerRefusalMessage, &refusals})
@@ -108,7 +110,9 @@ func TestWipedMemberGivesNoVote(t *testing.T) {
 }
 
 // TestLostLog checks that a member that lost only its log refuses to start.
-func TestLostLog(t *testing.T) {
+func TestLostLog(t *testing.T) { testenv.Virtual(t, testLostLog) }
+
+func testLostLog(t *testing.T) {
 	c := singleMemberConfig(vfs.NewMem())
 	fs := disk.Of(c.Host)
 	sm := journaltest.NewRecorder(c.Host)
@@ -133,7 +137,9 @@ func TestLostLog(t *testing.T) {
 
 // TestAddWaits checks that an unreachable new member gets no vote and does not block commits, and
 // becomes a voter once it has caught up.
-func TestAddWaits(t *testing.T) {
+func TestAddWaits(t *testing.T) { testenv.Virtual(t, testAddWaits) }
+
+func testAddWaits(t *testing.T) {
 	c, leader := startMembers(t, 1, nil)
 	j := c.running[leader]
 	if err := propose(t, j, "x"); err != nil {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestInternalEntriesModel checks internalEntries against a map under random appends, truncations
@@ -247,7 +248,9 @@ func TestMetaFileFailures(t *testing.T) {
 
 // TestStableStore checks that unset keys read as 0, that a failed write is retried until it
 // succeeds, and that a blocked writer's goroutine exits when the journal stops.
-func TestStableStore(t *testing.T) {
+func TestStableStore(t *testing.T) { testenv.Virtual(t, testStableStore) }
+
+func testStableStore(t *testing.T) {
 	var broken atomic.Bool
 	refused := make(chan struct{}, 1000)
 	disk := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
@@ -307,7 +310,9 @@ func TestStableStore(t *testing.T) {
 
 // TestOpenLogFailures checks how errors from opening the log are classified, and that the log opens
 // after a failure at any step.
-func TestOpenLogFailures(t *testing.T) {
+func TestOpenLogFailures(t *testing.T) { testenv.Virtual(t, testOpenLogFailures) }
+
+func testOpenLogFailures(t *testing.T) {
 	for _, test := range []struct {
 		err  error
 		kind dfs.Kind

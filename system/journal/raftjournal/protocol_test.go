@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // entries returns consecutive entries with the given terms, starting at index first.
@@ -52,7 +53,9 @@ func (n *learner) marked(t *testing.T) bool {
 // TestLearnerVotes checks that a member that started with an empty disk refuses to vote for a
 // candidate whose log has grown since the cluster was created. Once the member has caught up, it
 // must pass all vote requests to Raft.
-func TestLearnerVotes(t *testing.T) {
+func TestLearnerVotes(t *testing.T) { testenv.Virtual(t, testLearnerVotes) }
+
+func testLearnerVotes(t *testing.T) {
 	for _, settled := range []bool{false, true} {
 		for index, refused := range map[uint64]bool{0: false, 5: false, 6: true, 1 << 40: true} {
 			for _, request := range []any{
@@ -93,7 +96,9 @@ func TestLearnerVotes(t *testing.T) {
 // TestLearnerPromotion checks which AppendEntries requests let a member that started with an empty
 // disk vote again: those that give it every committed entry, and those that carry the first entries
 // of a new cluster.
-func TestLearnerPromotion(t *testing.T) {
+func TestLearnerPromotion(t *testing.T) { testenv.Virtual(t, testLearnerPromotion) }
+
+func testLearnerPromotion(t *testing.T) {
 	for name, c := range map[string]struct {
 		request  raft.AppendEntriesRequest
 		refuses  bool // Raft rejects the request
@@ -183,7 +188,9 @@ func TestLearnerPromotion(t *testing.T) {
 }
 
 // TestLearnerStopsWithJournal checks that handle does not block once the journal has stopped.
-func TestLearnerStopsWithJournal(t *testing.T) {
+func TestLearnerStopsWithJournal(t *testing.T) { testenv.Virtual(t, testLearnerStopsWithJournal) }
+
+func testLearnerStopsWithJournal(t *testing.T) {
 	ended := make(chan struct{})
 	close(ended)
 
@@ -222,7 +229,9 @@ func (p *rejectingMachine) Apply(entries []journal.Entry) []error {
 
 // TestApplyBatchResults checks that results stay aligned with their entries when internal and
 // already applied entries are skipped.
-func TestApplyBatchResults(t *testing.T) {
+func TestApplyBatchResults(t *testing.T) { testenv.Virtual(t, testApplyBatchResults) }
+
+func testApplyBatchResults(t *testing.T) {
 	log := func(index uint64, kind raft.LogType, data string) *raft.Log {
 		return &raft.Log{Index: index, Type: kind, Data: []byte(data), Extensions: checksum([]byte(data))}
 	}
@@ -255,7 +264,9 @@ func TestApplyBatchResults(t *testing.T) {
 
 // TestLeadershipCoalesces checks that Leadership reports only the latest state, and distinguishes
 // consecutive terms.
-func TestLeadershipCoalesces(t *testing.T) {
+func TestLeadershipCoalesces(t *testing.T) { testenv.Virtual(t, testLeadershipCoalesces) }
+
+func testLeadershipCoalesces(t *testing.T) {
 	h := host.NewReal()
 	j := &Journal{host: h, changed: h.NewEvent()}
 	ended, end := context.WithCancel(t.Context())
@@ -283,7 +294,9 @@ func TestLeadershipCoalesces(t *testing.T) {
 
 // TestTimingDefaults checks that the defaults complete a partial Timing to a valid Raft
 // configuration.
-func TestTimingDefaults(t *testing.T) {
+func TestTimingDefaults(t *testing.T) { testenv.Virtual(t, testTimingDefaults) }
+
+func testTimingDefaults(t *testing.T) {
 	for _, given := range []Timing{
 		{}, {Heartbeat: 10 * time.Millisecond}, {Heartbeat: 100 * time.Millisecond}, {Heartbeat: 5 * time.Second},
 		{Election: time.Second},

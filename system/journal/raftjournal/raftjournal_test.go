@@ -93,7 +93,6 @@ func longTimeouts(c *Config) {
 }
 
 func TestConformance(t *testing.T) {
-	t.Parallel()
 	if testing.Short() {
 		t.Skip("slow")
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestLeaderChecks checks that only acknowledgements from voters, in the same term, for requests
@@ -33,7 +34,7 @@ func TestLeaderChecks(t *testing.T) {
 		"nonvoter":                  {[]ack{{"x", 3, true}}, 1, false},
 		"reordered responses":       {[]ack{{"b", 3, true}, {"b", 3, false}}, 1, true},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			p := newLeaderChecks(host.NewReal())
 			early := p.current()
 			begun := p.begin()
@@ -58,7 +59,9 @@ func TestLeaderChecks(t *testing.T) {
 
 // TestLeaderCheckWaits checks that the acknowledgement that completes a majority wakes a waiting
 // check.
-func TestLeaderCheckWaits(t *testing.T) {
+func TestLeaderCheckWaits(t *testing.T) { testenv.Virtual(t, testLeaderCheckWaits) }
+
+func testLeaderCheckWaits(t *testing.T) {
 	p := newLeaderChecks(host.NewReal())
 	begun := p.begin()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // step is a point at which the disk fails. fails reports whether an operation fails and, for a
@@ -239,8 +240,7 @@ func wantNoSpace(t *testing.T, err error, dir string) {
 // entries survive, both when space is freed and after a machine crash.
 func TestRepair(t *testing.T) {
 	for _, s := range steps() {
-		t.Run(s.name, func(t *testing.T) {
-			t.Parallel()
+		testenv.RunVirtual(t, s.name, func(t *testing.T) {
 			memory := vfs.NewCrashableMem()
 			disk := &stepDisk{FS: memory}
 			m := openModel(t, disk)
@@ -303,7 +303,9 @@ func TestRepair(t *testing.T) {
 
 // TestSealWithoutRotation checks that the log accepts writes after a restart between sealing a
 // segment and recording the seal. raft-wal alone does not.
-func TestSealWithoutRotation(t *testing.T) {
+func TestSealWithoutRotation(t *testing.T) { testenv.Virtual(t, testSealWithoutRotation) }
+
+func testSealWithoutRotation(t *testing.T) {
 	disk := &stepDisk{FS: vfs.NewMem()}
 	m := openModel(t, disk)
 	if err := m.store(1); err != nil { // A segment's first append also writes the meta file.
@@ -331,8 +333,7 @@ func TestDeletionFails(t *testing.T) {
 		for name, cut := range map[string][2]uint64{
 			"suffix": {15, 40}, "short suffix": {40, 40}, "prefix": {1, 20}, "all": {1, 40},
 		} {
-			t.Run(s.name+" "+name, func(t *testing.T) {
-				t.Parallel()
+			testenv.RunVirtual(t, s.name+" "+name, func(t *testing.T) {
 				disk := &stepDisk{FS: vfs.NewMem()}
 				m := openModel(t, disk)
 				for range 40 {
@@ -372,7 +373,9 @@ func TestDeletionFails(t *testing.T) {
 
 // TestGapAfterSnapshot checks that an append after a gap succeeds only if a snapshot covers the
 // gap.
-func TestGapAfterSnapshot(t *testing.T) {
+func TestGapAfterSnapshot(t *testing.T) { testenv.Virtual(t, testGapAfterSnapshot) }
+
+func testGapAfterSnapshot(t *testing.T) {
 	m := openModel(t, vfs.NewMem())
 	m.rotate()
 	m.next += 100
@@ -443,8 +446,7 @@ func commitOnLeader(t *testing.T, js []*Journal, data string) uint64 {
 func TestFullDiskHeals(t *testing.T) {
 	for _, members := range []int{1, 3} {
 		for _, s := range steps() {
-			t.Run(fmt.Sprint(members, " ", s.name), func(t *testing.T) {
-				t.Parallel()
+			testenv.RunVirtual(t, fmt.Sprint(members, " ", s.name), func(t *testing.T) {
 				testFullDiskHeals(t, members, s)
 			})
 		}

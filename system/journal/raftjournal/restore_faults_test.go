@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal/journaltest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // writeHook is an errorfs.Injector that calls the function in its at field before each mutating
@@ -36,7 +37,9 @@ func (w *writeHook) MaybeError(op errorfs.Op) error {
 
 // TestRestoreOnFullDisk checks that a failed write makes Restore return NoSpace, and that the
 // restore can be repeated. To save time, it fails only every other write.
-func TestRestoreOnFullDisk(t *testing.T) {
+func TestRestoreOnFullDisk(t *testing.T) { testenv.Virtual(t, testRestoreOnFullDisk) }
+
+func testRestoreOnFullDisk(t *testing.T) {
 	backup, index := takeBackup(t, 5)
 	for step, failed := 0, true; failed; step += 2 {
 		failed = false
@@ -95,7 +98,9 @@ func wantRestored(t *testing.T, disk vfs.FS, entries int, when string) {
 
 // TestCrashWhileRestoring checks that a crash at any point in a restore leaves either the complete
 // backup or a directory that can be restored again.
-func TestCrashWhileRestoring(t *testing.T) {
+func TestCrashWhileRestoring(t *testing.T) { testenv.Virtual(t, testCrashWhileRestoring) }
+
+func testCrashWhileRestoring(t *testing.T) {
 	backup, index := takeBackup(t, 5)
 	rng := rand.New(rand.NewPCG(3, 4))
 	disk := vfs.NewCrashableMem()
@@ -143,6 +148,10 @@ func TestCrashWhileRestoring(t *testing.T) {
 // TestInterruptedRestoreDoesNotStart checks that after a crash during a restore, Open either fails
 // or recovers the complete backup.
 func TestInterruptedRestoreDoesNotStart(t *testing.T) {
+	testenv.Virtual(t, testInterruptedRestoreDoesNotStart)
+}
+
+func testInterruptedRestoreDoesNotStart(t *testing.T) {
 	backup, _ := takeBackup(t, 5)
 	disk := vfs.NewCrashableMem()
 	rng := rand.New(rand.NewPCG(5, 6))

@@ -3,11 +3,9 @@ package raftjournal
 import (
 	"fmt"
 	"log/slog"
-	"net"
 	"sync/atomic"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft"
@@ -15,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/journal/journaltest"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -63,6 +62,10 @@ func stableLeader(t *testing.T, members []*Journal) int {
 // TestDeposedLeaderWritesNothing checks that a leader that learns of its successor through a
 // heartbeat appends no entry with the successor's term (hashicorp/raft issue 695).
 func TestDeposedLeaderWritesNothing(t *testing.T) {
+	testenv.Virtual(t, testDeposedLeaderWritesNothing)
+}
+
+func testDeposedLeaderWritesNothing(t *testing.T) {
 	c, _ := startMembers(t, 3, nil)
 	at := stableLeader(t, c.running[:3])
 	j, successor := c.running[at], c.running[(at+1)%3]
@@ -89,72 +92,22 @@ func TestDeposedLeaderWritesNothing(t *testing.T) {
 	}
 }
 
-// startOnSlowDisks starts three members whose syncs each take delay nanoseconds.
-func startOnSlowDisks(t *testing.T, tune func(*Config)) (c *cluster, delay *atomic.Int64) {
-	delay = new(atomic.Int64)
-	c, _ = startMembers(t, 3, func(config *Config) {
-		tune(config)
-		config.SegmentBytes = 64 << 10
-		config.Host = diskHost{host.NewReal(), onSync(vfs.NewMem(), func() error {
-			time.Sleep(time.Duration(delay.Load()))
-			return nil
-		})}
-	})
-	t.Cleanup(func() { delay.Store(0) })
-	return c, delay
-}
-
-// TestSlowDisks checks that syncs slower than the lease and the heartbeat timeout do not depose the
-// leader.
-func TestSlowDisks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
-	t.Parallel()
-	c, delay := startOnSlowDisks(t, longTimeouts)
-	at := stableLeader(t, c.running[:3])
-	j := c.running[at]
-	term := j.raft.CurrentTerm()
-	delay.Store(int64(3 * j.config.Timing.Heartbeat))
-	if err := propose(t, j, "slow"); err != nil {
-		t.Fatal(err)
-	}
-	if err := j.VerifyLeader(testContext(t)); err != nil || j.raft.CurrentTerm() != term {
-		t.Fatalf("term %d after %d, %v", j.raft.CurrentTerm(), term, err)
-	}
-}
-
-// TestElectionOnSlowDisks checks that a leader is replaced although the syncs of one vote take
-// longer than the configured election timeout.
-func TestElectionOnSlowDisks(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-	t.Parallel()
-	c, delay := startOnSlowDisks(t, func(*Config) {})
-	at := stableLeader(t, c.running[:3])
-	delay.Store(int64(c.running[at].config.Timing.Election * 4 / 5))
-	c.Kill(at)
-	c.running[at] = nil
-	waitLeader(t, c)
-}
-
 // TestTransferToHungMember checks that repeated transfers to a member that does not answer leave
 // the leader able to commit (hashicorp/raft issue 696).
-func TestTransferToHungMember(t *testing.T) {
+func TestTransferToHungMember(t *testing.T) { testenv.Virtual(t, testTransferToHungMember) }
+
+func testTransferToHungMember(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 
-	t.Parallel()
 	c, _ := startMembers(t, 3, longTimeouts)
 	at := stableLeader(t, c.running[:3])
 	j, hung := c.running[at], (at+1)%3
 	c.Kill(hung)
 
 	// Listen without accepting, so that the member appears to hang.
-	silent, err := net.Listen("tcp", c.members[hung].Address)
+	silent, err := sockets.Listen(c.members[hung].Address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,8 +131,7 @@ func TestTransferToHungMember(t *testing.T) {
 // the leader's snapshot catches up after installing it once (hashicorp/raft issue 697).
 func TestSnapshotOverDivergentLog(t *testing.T) {
 	for _, beyond := range []uint64{0, 10} {
-		t.Run(fmt.Sprint(beyond), func(t *testing.T) {
-			t.Parallel()
+		testenv.RunVirtual(t, fmt.Sprint(beyond), func(t *testing.T) {
 			c := newCluster(t, 3, func(config *Config) {
 				longTimeouts(config)
 				// Use tiny segments, because trimming removes only whole segments.
@@ -248,7 +200,9 @@ func mustOpenLog(t *testing.T, fs fileSystem, dir string) *logStore {
 
 // TestTruncatedTailIsReadable checks that after the end of the log is truncated, the remaining
 // entries of that segment can still be read after a restart (raft-wal issue 31).
-func TestTruncatedTailIsReadable(t *testing.T) {
+func TestTruncatedTailIsReadable(t *testing.T) { testenv.Virtual(t, testTruncatedTailIsReadable) }
+
+func testTruncatedTailIsReadable(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	log := mustOpenLog(t, fs, "/log")
 	for index := uint64(1); index <= 5; index++ {
@@ -274,6 +228,10 @@ func TestTruncatedTailIsReadable(t *testing.T) {
 // wrote but did not sync. The new process may acknowledge those entries, so they must survive a
 // later power failure.
 func TestRecoveredEntriesAreDurable(t *testing.T) {
+	testenv.Virtual(t, testRecoveredEntriesAreDurable)
+}
+
+func testRecoveredEntriesAreDurable(t *testing.T) {
 	disk := vfs.NewCrashableMem()
 	var killed atomic.Bool
 	log := mustOpenLog(t, fileSystem{onSync(disk, func() error {

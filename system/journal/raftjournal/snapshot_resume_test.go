@@ -2,11 +2,11 @@ package raftjournal
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -16,6 +16,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -76,7 +77,7 @@ func (m *filesMachine) Restore(dir string) error {
 // breakingProxy forwards connections to address and counts the bytes sent. It closes a connection
 // once that has carried limit bytes, but does so at most cuts times.
 func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front string, carried *atomic.Int64) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front
 
 			go func() {
 				defer from.Close()
-				to, err := net.Dial("tcp", address)
+				to, err := sockets.Dial(context.Background(), address)
 				if err != nil {
 					return
 				}
@@ -114,7 +115,9 @@ func breakingProxy(t *testing.T, address string, cuts int64, limit int64) (front
 
 // TestSnapshotTransferResumes checks that a transfer that is interrupted twice does not resend
 // complete files.
-func TestSnapshotTransferResumes(t *testing.T) {
+func TestSnapshotTransferResumes(t *testing.T) { testenv.Virtual(t, testSnapshotTransferResumes) }
+
+func testSnapshotTransferResumes(t *testing.T) {
 	c := newCluster(t, 1, func(config *Config) { config.TrailingLogs = 1 })
 	open := func(i int) *filesMachine {
 		t.Helper()

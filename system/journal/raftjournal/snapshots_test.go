@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func openStore(t *testing.T, fs vfs.FS) *snapshotStore {
@@ -69,7 +70,9 @@ func list(t *testing.T, fs vfs.FS) []string {
 // TestSnapshotFailures fails each disk operation in turn while a second snapshot is taken. It
 // checks that the first remains the newest until the second is complete, and that a restart finds
 // exactly one intact snapshot.
-func TestSnapshotFailures(t *testing.T) {
+func TestSnapshotFailures(t *testing.T) { testenv.Virtual(t, testSnapshotFailures) }
+
+func testSnapshotFailures(t *testing.T) {
 	old := map[string][]byte{"a": []byte("old")}
 	next := someFiles()
 	for _, errno := range []error{syscall.ENOSPC, syscall.EIO} {
@@ -141,7 +144,9 @@ func TestSnapshotFailures(t *testing.T) {
 
 // TestSnapshotReaders checks that a superseded snapshot is kept until its last reader closes, and
 // is then removed.
-func TestSnapshotReaders(t *testing.T) {
+func TestSnapshotReaders(t *testing.T) { testenv.Virtual(t, testSnapshotReaders) }
+
+func testSnapshotReaders(t *testing.T) {
 	memory := vfs.NewMem()
 	s := openStore(t, memory)
 	random := rand.New(rand.NewPCG(4, 4))
@@ -201,7 +206,9 @@ func TestSnapshotReaders(t *testing.T) {
 
 // TestCanceledSnapshots checks that canceling an incoming snapshot at any point leaves only the
 // directory of files that a retry can reuse, and that a later Cancel or Close does nothing.
-func TestCanceledSnapshots(t *testing.T) {
+func TestCanceledSnapshots(t *testing.T) { testenv.Virtual(t, testCanceledSnapshots) }
+
+func testCanceledSnapshots(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	makeTree(t, fs, "/from", someFiles())
 	var stream bytes.Buffer
@@ -265,7 +272,9 @@ func TestCanceledSnapshots(t *testing.T) {
 
 // TestDamagedSnapshot checks that an unreadable manifest yields a Corrupted error with the
 // directory and a remedy, and that no files are removed.
-func TestDamagedSnapshot(t *testing.T) {
+func TestDamagedSnapshot(t *testing.T) { testenv.Virtual(t, testDamagedSnapshot) }
+
+func testDamagedSnapshot(t *testing.T) {
 	for _, text := range []string{"", "{", "[]"} {
 		memory := vfs.NewMem()
 		s := openStore(t, memory)
@@ -308,7 +317,9 @@ func TestLongFileNames(t *testing.T) {
 
 // TestSnapshotThatDoesNotFit checks that a transfer that fills the disk counts as a fault until the
 // member has caught up, although the transfer frees its space.
-func TestSnapshotThatDoesNotFit(t *testing.T) {
+func TestSnapshotThatDoesNotFit(t *testing.T) { testenv.Virtual(t, testSnapshotThatDoesNotFit) }
+
+func testSnapshotThatDoesNotFit(t *testing.T) {
 	source := fileSystem{vfs.NewMem()}
 	makeTree(t, source, "/from", someFiles())
 	var stream bytes.Buffer

@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func newMeta(t *testing.T, fs vfs.FS) *metaFile {
@@ -69,7 +70,9 @@ func TestMetaFileCrash(t *testing.T) {
 
 // TestTermAfterClose checks that saving a term after the journal has closed exits the goroutine
 // instead of panicking.
-func TestTermAfterClose(t *testing.T) {
+func TestTermAfterClose(t *testing.T) { testenv.Virtual(t, testTermAfterClose) }
+
+func testTermAfterClose(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	meta := newMeta(t, vfs.NewMem())
 	s := &stableStore{host: host.NewReal(), ctx: ctx, meta: meta, logger: raftLogger(discardLogger())}
@@ -234,7 +237,9 @@ func TestLogCacheBound(t *testing.T) {
 }
 
 // TestLastSegmentLost checks that a log does not open without its newest entries.
-func TestLastSegmentLost(t *testing.T) {
+func TestLastSegmentLost(t *testing.T) { testenv.Virtual(t, testLastSegmentLost) }
+
+func testLastSegmentLost(t *testing.T) {
 	empty := func(path string) error { return os.Truncate(path, 0) }
 	for name, lose := range map[string]func(string) error{"deleted": os.Remove, "emptied": empty} {
 		dir := t.TempDir()
@@ -263,7 +268,9 @@ func TestLastSegmentLost(t *testing.T) {
 
 // TestLastCommand checks that lastCommand finds the latest entry that is a command, skipping Raft's
 // no-op entries, across elections, truncation, a restart and snapshot installation.
-func TestLastCommand(t *testing.T) {
+func TestLastCommand(t *testing.T) { testenv.Virtual(t, testLastCommand) }
+
+func testLastCommand(t *testing.T) {
 	fs := fileSystem{vfs.NewMem()}
 	open := func() *logStore {
 		s, err := openLog(host.NewReal(), fs, "/log", 1<<20, raftLogger(testLogger()))

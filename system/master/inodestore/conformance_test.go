@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func pebbleDriver(opts inodestore.Options) inodestoretest.Driver {
@@ -32,7 +33,9 @@ func TestConformance(t *testing.T) {
 }
 
 // TestHeapInMemory checks that a heap store without a directory never advances FlushedIndex.
-func TestHeapInMemory(t *testing.T) {
+func TestHeapInMemory(t *testing.T) { testenv.Virtual(t, testHeapInMemory) }
+
+func testHeapInMemory(t *testing.T) {
 	s, err := inodestore.OpenHeap(host.NewReal(), "")
 	if err != nil {
 		t.Fatal(err)

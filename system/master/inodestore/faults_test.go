@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"runtime"
 	"strings"
 	"sync"
 	"syscall"
@@ -17,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 var quiet = slog.New(slog.NewTextHandler(io.Discard, nil))
@@ -98,6 +100,10 @@ func steps(f *fault, action func()) []string {
 // TestHeapFlushFailsAtEveryStep checks that a flush that fails at any step returns the error, keeps
 // FlushedIndex and a valid file, and succeeds when repeated.
 func TestHeapFlushFailsAtEveryStep(t *testing.T) {
+	testenv.Virtual(t, testHeapFlushFailsAtEveryStep)
+}
+
+func testHeapFlushFailsAtEveryStep(t *testing.T) {
 	probe, f, _ := faultyDisk()
 	s, err := openHeap(probe)
 	if err != nil {
@@ -157,7 +163,7 @@ func TestHeapFlushFailsAtEveryStep(t *testing.T) {
 // usable.
 func TestCheckpointFails(t *testing.T) {
 	for name, open := range faultDrivers {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			disk, f, _ := faultyDisk()
 			s, err := open(disk)
 			if err != nil {
@@ -220,7 +226,7 @@ func TestReplaceFails(t *testing.T) {
 
 	for name, open := range faultDrivers {
 		for what, match := range kinds {
-			t.Run(name+"/"+what, func(t *testing.T) {
+			testenv.RunVirtual(t, name+"/"+what, func(t *testing.T) {
 				disk, f, _ := faultyDisk()
 				s, err := open(disk)
 				if err != nil {
@@ -273,7 +279,9 @@ func TestReplaceFails(t *testing.T) {
 
 // TestReadsFail checks that a read error is returned, and is neither reported nor cached as a
 // missing entry.
-func TestReadsFail(t *testing.T) {
+func TestReadsFail(t *testing.T) { testenv.Virtual(t, testReadsFail) }
+
+func testReadsFail(t *testing.T) {
 	disk, f, _ := faultyDisk()
 	s, err := openPebble(disk)
 	if err != nil {
@@ -336,7 +344,7 @@ func TestOpenFails(t *testing.T) {
 		"no generation": {syscall.EIO, errorfs.OpOpen, "/s/CURRENT", 0},
 	} {
 		for driver, open := range faultDrivers {
-			t.Run(name+"/"+driver, func(t *testing.T) {
+			testenv.RunVirtual(t, name+"/"+driver, func(t *testing.T) {
 				disk, f, _ := faultyDisk()
 				s, err := open(disk)
 				if err != nil {
@@ -378,7 +386,7 @@ func TestOpenFails(t *testing.T) {
 // the entries up to its index.
 func TestCheckpointDuringApply(t *testing.T) {
 	for name, open := range faultDrivers {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			disk, _, _ := faultyDisk()
 			s, err := open(disk)
 			if err != nil {
@@ -406,7 +414,7 @@ func TestCheckpointDuringApply(t *testing.T) {
 			}()
 
 			for s.AppliedIndex() < 50 {
-				_ = disk.Sleep(t.Context(), 1)
+				runtime.Gosched()
 			}
 
 			type copied struct {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 type memHost struct {
@@ -46,6 +47,10 @@ func generations(t *testing.T, fs vfs.FS) (found []string) {
 // TestReplacedGenerationIsRemoved checks that a replaced database is kept until its last reader
 // releases it.
 func TestReplacedGenerationIsRemoved(t *testing.T) {
+	testenv.Virtual(t, testReplacedGenerationIsRemoved)
+}
+
+func testReplacedGenerationIsRemoved(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openMem(t, fs)
 	replace := func() {
@@ -101,7 +106,9 @@ func TestReplacedGenerationIsRemoved(t *testing.T) {
 	}
 }
 
-func TestUnreadableCurrent(t *testing.T) {
+func TestUnreadableCurrent(t *testing.T) { testenv.Virtual(t, testUnreadableCurrent) }
+
+func testUnreadableCurrent(t *testing.T) {
 	fs := vfs.NewMem()
 	if err := openMem(t, fs).Close(); err != nil {
 		t.Fatal(err)

@@ -8,11 +8,14 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestListDuringChanges checks that scans of inodes and records yield every unchanged key once and
 // in order while others are added and removed.
-func TestListDuringChanges(t *testing.T) {
+func TestListDuringChanges(t *testing.T) { testenv.Virtual(t, testListDuringChanges) }
+
+func testListDuringChanges(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 4))
 		s, err := OpenHeap(host.NewReal(), "")
@@ -90,7 +93,9 @@ func TestListDuringChanges(t *testing.T) {
 }
 
 // TestHeapsShareEqualInodes checks that stores share equal inodes, and only those.
-func TestHeapsShareEqualInodes(t *testing.T) {
+func TestHeapsShareEqualInodes(t *testing.T) { testenv.Virtual(t, testHeapsShareEqualInodes) }
+
+func testHeapsShareEqualInodes(t *testing.T) {
 	var heaps Heaps
 	var got []*Inode
 	for _, value := range []string{"same", "same", "other"} {

@@ -72,7 +72,7 @@ func TestJournaled(t *testing.T) {
 		},
 		"heap": func(d inodestoretest.Disk) (inodestore.Store, error) { return inodestore.OpenHeap(d, "/state") },
 	} {
-		t.Run(name, func(t *testing.T) { testJournaled(t, open) })
+		testenv.RunVirtual(t, name, func(t *testing.T) { testJournaled(t, open) })
 	}
 }
 

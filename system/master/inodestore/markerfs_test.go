@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCrashWhileMarkerMoves checks that the store survives a crash at each write of a restart,
@@ -21,7 +22,7 @@ func TestCrashWhileMarkerMoves(t *testing.T) {
 	for name, keep := range map[string]func(disk vfs.FS, synced, live []string) error{
 		"made": keepMadeMarkers, "removed": keepRemovedMarkers,
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
 			f := &fault{}
 

@@ -11,13 +11,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCrashAtAnyWrite crashes at each write of two open, apply, flush and close cycles. It checks
 // that the store reopens with a prefix of the entries that includes all flushed ones.
 func TestCrashAtAnyWrite(t *testing.T) {
 	for name, open := range faultDrivers {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			type crash struct {
 				when    string
 				disk    *vfs.MemFS
@@ -101,7 +102,7 @@ func TestCrashAtAnyWrite(t *testing.T) {
 // later open.
 func TestFirstOpenFailsAtAnyWrite(t *testing.T) {
 	for name, open := range faultDrivers {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			for step, failed := 0, true; failed; step++ {
 				disk, f, fs := faultyDisk()
 				failed = false

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // replaceFixture is a store at index 2 with a checkpoint at index 1, on a disk that can fail and
@@ -88,23 +89,12 @@ func replaceStep(op errorfs.Op) bool {
 // Replace, and that a later Replace succeeds.
 func TestReplaceFailsAtEveryStep(t *testing.T) {
 	for name, open := range faultDrivers {
-		probe := newReplaceFixture(t, open)
-		n := 0
-		probe.f.set(nil, func(op errorfs.Op) bool {
-			if replaceStep(op) {
-				n++
-			}
-			return false
-		})
+		var n int
+		testenv.Virtual(t, func(t *testing.T) { n = countReplaceSteps(t, newReplaceFixture(t, open)) })
 
-		if err := probe.s.Replace("/copy"); err != nil || n < 2 {
-			t.Fatalf("%d steps, %v", n, err)
-		}
-
-		_ = probe.s.Close()
 		for i := range n {
 			for _, lasting := range []bool{false, true} {
-				t.Run(fmt.Sprintf("%s/step %d lasting %v", name, i, lasting), func(t *testing.T) {
+				testenv.RunVirtual(t, fmt.Sprintf("%s/step %d lasting %v", name, i, lasting), func(t *testing.T) {
 					testReplaceFailsAt(t, newReplaceFixture(t, open), i, lasting)
 				})
 			}
@@ -161,4 +151,20 @@ func testReplaceFailsAt(t *testing.T, r *replaceFixture, i int, lasting bool) {
 	if err != nil || slices.ContainsFunc(names, func(s string) bool { return strings.HasSuffix(s, ".new") }) {
 		t.Errorf("left behind: %q, %v", names, err)
 	}
+}
+
+func countReplaceSteps(t *testing.T, probe *replaceFixture) (n int) {
+	probe.f.set(nil, func(op errorfs.Op) bool {
+		if replaceStep(op) {
+			n++
+		}
+		return false
+	})
+
+	if err := probe.s.Replace("/copy"); err != nil || n < 2 {
+		t.Fatalf("%d steps, %v", n, err)
+	}
+
+	_ = probe.s.Close()
+	return n
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestWriteSetIsAMap checks a writeSet against a map through growth, overwrites, deletions, empty
@@ -67,7 +68,9 @@ func stamp(t *testing.T, s Store, index uint64) {
 
 // TestReadersDuringDrains checks that while the write buffer is being moved to Pebble, a lookup
 // never returns a stale value and a scan never sees part of a journal entry.
-func TestReadersDuringDrains(t *testing.T) {
+func TestReadersDuringDrains(t *testing.T) { testenv.Virtual(t, testReadersDuringDrains) }
+
+func testReadersDuringDrains(t *testing.T) {
 	const last = 2000
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
@@ -113,7 +116,9 @@ func (h *deferringHost) Go(_ string, task func()) { h.goroutines = append(h.goro
 // TestLateDrain delays the goroutine that moves the write buffer to Pebble. It checks that the
 // buffer stays bounded, that Close loses nothing, and that the goroutine is harmless if it runs
 // after Close.
-func TestLateDrain(t *testing.T) {
+func TestLateDrain(t *testing.T) { testenv.Virtual(t, testLateDrain) }
+
+func testLateDrain(t *testing.T) {
 	const last = 350
 	h := &deferringHost{memHost: memHost{host.NewReal(), vfs.NewMem()}}
 	s, err := OpenPebble(h, "/s", Options{})
@@ -143,7 +148,9 @@ func TestLateDrain(t *testing.T) {
 
 // TestFailedDrain checks that after the write buffer fails to write to Pebble, the buffered writes
 // stay readable and new writes are rejected.
-func TestFailedDrain(t *testing.T) {
+func TestFailedDrain(t *testing.T) { testenv.Virtual(t, testFailedDrain) }
+
+func testFailedDrain(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openMem(t, fs)
 	if err := s.Close(); err != nil {
@@ -176,7 +183,9 @@ func TestFailedDrain(t *testing.T) {
 
 // TestScansDrainOnlyTheirRange checks that a scan moves the write buffer to Pebble only if the
 // buffer has keys of the scanned directory or table.
-func TestScansDrainOnlyTheirRange(t *testing.T) {
+func TestScansDrainOnlyTheirRange(t *testing.T) { testenv.Virtual(t, testScansDrainOnlyTheirRange) }
+
+func testScansDrainOnlyTheirRange(t *testing.T) {
 	s := openMem(t, vfs.NewMem())
 	defer s.Close()
 
@@ -199,7 +208,9 @@ func TestScansDrainOnlyTheirRange(t *testing.T) {
 // TestCrashesDuringDrains crashes while writes move from the write buffer to Pebble and to disk. It
 // checks that the store recovers to the end of a journal entry at or after FlushedIndex, and that a
 // checkpoint includes buffered writes.
-func TestCrashesDuringDrains(t *testing.T) {
+func TestCrashesDuringDrains(t *testing.T) { testenv.Virtual(t, testCrashesDuringDrains) }
+
+func testCrashesDuringDrains(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, err := OpenPebble(memHost{host.NewReal(), fs}, "/s", Options{MemTableBytes: 64 << 10})
 	if err != nil {

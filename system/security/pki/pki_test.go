@@ -8,11 +8,14 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestIssue checks that a CA is never replaced, that names cannot escape the output directory, and
 // that only masters get the secrets key.
-func TestIssue(t *testing.T) {
+func TestIssue(t *testing.T) { testenv.Virtual(t, testIssue) }
+
+func testIssue(t *testing.T) {
 	dir := t.TempDir()
 	ca, err := Init(dir, "test")
 	if err != nil {
@@ -46,7 +49,7 @@ func FuzzName(f *testing.F) {
 	dir := f.TempDir()
 	ca, err := Init(dir, "")
 	if err == nil {
-		_, err = ca.Issue(dir, Request{Principal: "user/alice", Expires: time.Now()})
+		_, err = ca.Issue(dir, Request{Principal: "user/alice", Expires: time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)})
 	}
 	if err != nil {
 		f.Fatal(err)
@@ -68,7 +71,9 @@ func FuzzName(f *testing.F) {
 }
 
 // TestIssueRefusesOpenDir checks that keys are not written where other users could redirect them.
-func TestIssueRefusesOpenDir(t *testing.T) {
+func TestIssueRefusesOpenDir(t *testing.T) { testenv.Virtual(t, testIssueRefusesOpenDir) }
+
+func testIssueRefusesOpenDir(t *testing.T) {
 	ca, err := Init(t.TempDir(), "test")
 	if err != nil {
 		t.Fatal(err)

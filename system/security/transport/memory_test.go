@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/pki"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func liveHeapBytes() int64 {
@@ -24,7 +25,9 @@ func liveHeapBytes() int64 {
 }
 
 // TestIdleConnectionMemory checks that neither end of a TLS connection keeps a large buffer.
-func TestIdleConnectionMemory(t *testing.T) {
+func TestIdleConnectionMemory(t *testing.T) { testenv.Virtual(t, testIdleConnectionMemory) }
+
+func testIdleConnectionMemory(t *testing.T) {
 	ca := must(pki.Init(t.TempDir(), ""))
 	dir := t.TempDir()
 	must(ca.Issue(dir, pki.Request{Principal: "master/m", Expires: time.Now().Add(time.Hour)}))

@@ -5,17 +5,15 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"net"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/pki"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func must[T any](v T, err error) T {
@@ -25,42 +23,11 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// TestClosedSocketHasNoOwner checks that a caller who has hung up is not taken for root, which is
-// what the kernel reports for such a socket.
-func TestClosedSocketHasNoOwner(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("needs Linux")
-	}
-
-	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {
-		l, err := net.Listen("tcp", address)
-		if err != nil {
-			t.Logf("skipped: %v", err)
-			continue
-		}
-		defer l.Close()
-
-		client := must(net.Dial("tcp", l.Addr().String()))
-		server := must(l.Accept())
-		defer server.Close()
-
-		if uid, err := callerOf(server); uid != os.Geteuid() || err != nil {
-			t.Errorf("%s: the open socket belongs to %d (%v)", address, uid, err)
-		}
-		if uid, err := sockets.Default.Owner(l.Addr().(*net.TCPAddr), nil); uid != os.Geteuid() || err != nil {
-			t.Errorf("%s: the listener belongs to %d (%v)", address, uid, err)
-		}
-
-		_ = client.Close()
-		if uid, err := callerOf(server); err == nil {
-			t.Errorf("%s: the closed socket belongs to %d", address, uid)
-		}
-	}
-}
-
 // TestReload checks that a half-replaced certificate is reported but not used, and that one near
 // its expiry is reported.
-func TestReload(t *testing.T) {
+func TestReload(t *testing.T) { testenv.Virtual(t, testReload) }
+
+func testReload(t *testing.T) {
 	ca := must(pki.Init(t.TempDir(), ""))
 	live := t.TempDir()
 	next := t.TempDir()
@@ -88,7 +55,9 @@ func TestReload(t *testing.T) {
 }
 
 // TestExpiryOfCA checks a CA that expires before the certificate that it has issued.
-func TestExpiryOfCA(t *testing.T) {
+func TestExpiryOfCA(t *testing.T) { testenv.Virtual(t, testExpiryOfCA) }
+
+func testExpiryOfCA(t *testing.T) {
 	caDir, live := t.TempDir(), t.TempDir()
 	ca := must(pki.Init(caDir, ""))
 	must(ca.Issue(live, pki.Request{Principal: "worker/w", Expires: time.Now().Add(1000 * time.Hour)}))

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/snapshot/manifest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 )
@@ -65,7 +66,9 @@ func putSnapshot(t *testing.T, r *Repository, name string) (_ *proto.DatasetSnap
 
 // TestSweep checks that a sweep in several passes removes exactly the garbage, and that damage,
 // which Verify passes and PutChunk repairs, prevents it.
-func TestSweep(t *testing.T) {
+func TestSweep(t *testing.T) { testenv.Virtual(t, testSweep) }
+
+func testSweep(t *testing.T) {
 	r := newRepository()
 	ctx := t.Context()
 	kept, chunks := putSnapshot(t, r, "kept")
@@ -106,7 +109,9 @@ func TestSweep(t *testing.T) {
 
 // TestLockGaps checks that a holder notices a gap, even if another executor has taken the lock
 // again.
-func TestLockGaps(t *testing.T) {
+func TestLockGaps(t *testing.T) { testenv.Virtual(t, testLockGaps) }
+
+func testLockGaps(t *testing.T) {
 	r := newRepository()
 	ctx := t.Context()
 	var state LockState
@@ -144,7 +149,9 @@ func (s *flatStore) ListKeys(ctx context.Context, dir, after, _ string) (all []u
 }
 
 // TestCurrent checks that listings find the same as a request for each object.
-func TestCurrent(t *testing.T) {
+func TestCurrent(t *testing.T) { testenv.Virtual(t, testCurrent) }
+
+func testCurrent(t *testing.T) {
 	r := newRepository()
 	ctx := t.Context()
 	var objects []ufs.ObjectVersion

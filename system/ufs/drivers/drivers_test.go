@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/ufs/mem"
@@ -15,7 +16,9 @@ import (
 )
 
 // TestOpen checks the accepted spellings of a local URI, and the errors for invalid URIs.
-func TestOpen(t *testing.T) {
+func TestOpen(t *testing.T) { testenv.Virtual(t, testOpen) }
+
+func testOpen(t *testing.T) {
 	dir := t.TempDir() + "/with space"
 	ufstest.Put(t.Context(), t, open(t, t.TempDir()), "x", nil)
 	if _, err := drivers.Open(t.Context(), host.NewReal(), dir, nil); !dfs.IsKind(err, dfs.NotFound) {
@@ -55,7 +58,9 @@ func open(t *testing.T, uri string) ufs.Store {
 }
 
 // TestMem checks that mem:// URIs work when Drivers.Mem is set.
-func TestMem(t *testing.T) {
+func TestMem(t *testing.T) { testenv.Virtual(t, testMem) }
+
+func testMem(t *testing.T) {
 	d := drivers.Drivers{Mem: &mem.Space{}}
 	s, err := d.Open(t.Context(), host.NewReal(), "mem://a", nil)
 	if err != nil {

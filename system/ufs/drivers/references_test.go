@@ -19,7 +19,9 @@ import (
 
 // TestRotation checks that a store picks up a new token from its file, after the old one has
 // expired.
-func TestRotation(t *testing.T) {
+func TestRotation(t *testing.T) { testenv.Virtual(t, testRotation) }
+
+func testRotation(t *testing.T) {
 	server := s3fake.Start(t)
 	token := writeFile(t, "first\n")
 
@@ -63,8 +65,9 @@ func (h *skippingHost) Now() time.Time {
 
 // TestRotationWhileIdle checks that all of the first calls after a rotation use the new token, and
 // that they use the old one if the attempt with the new one hangs.
-func TestRotationWhileIdle(t *testing.T) {
-	t.Parallel()
+func TestRotationWhileIdle(t *testing.T) { testenv.Virtual(t, testRotationWhileIdle) }
+
+func testRotationWhileIdle(t *testing.T) {
 	server := s3fake.Start(t)
 	token := writeFile(t, "expired")
 	options := server.Options()
@@ -107,7 +110,7 @@ func TestRotationWhileIdle(t *testing.T) {
 // TestServerCredentialsRotation checks that a store picks up a new key from each of AWS's files.
 func TestServerCredentialsRotation(t *testing.T) {
 	for _, variable := range []string{"AWS_SHARED_CREDENTIALS_FILE", "AWS_CONFIG_FILE"} {
-		t.Run(variable, func(t *testing.T) {
+		testenv.RunVirtual(t, variable, func(t *testing.T) {
 			server := s3fake.Start(t)
 			file := writeFile(t, "")
 			t.Setenv("AWS_SHARED_CREDENTIALS_FILE", file+".missing")
@@ -140,7 +143,9 @@ func TestServerCredentialsRotation(t *testing.T) {
 
 // TestBadReferences checks that a reference without a value is refused, and that the error does not
 // repeat it.
-func TestBadReferences(t *testing.T) {
+func TestBadReferences(t *testing.T) { testenv.Virtual(t, testBadReferences) }
+
+func testBadReferences(t *testing.T) {
 	for _, options := range []map[string]string{
 		{"secret_key_file": "hunter2"}, {"secret_key_file": "/hunter2"}, {"secret_key_file": "/dev/zero"},
 		{"secret_key_file": writeFile(t, "\n")}, {"secret_key_env": "hunter2"},

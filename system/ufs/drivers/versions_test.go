@@ -3,12 +3,12 @@ package drivers_test
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -70,8 +70,8 @@ func TestVersionProtocols(t *testing.T) {
 		scheme, root, id string
 		serve            http.HandlerFunc
 	}{{"gs", "", "7", serveGCSVersions}, {"az", "/account", azureVersionID, serveAzureVersions}} {
-		t.Run(c.scheme, func(t *testing.T) {
-			server := httptest.NewServer(c.serve)
+		testenv.RunVirtual(t, c.scheme, func(t *testing.T) {
+			server := testenv.NewHTTPServer(c.serve)
 			defer server.Close()
 
 			options := map[string]string{"endpoint": server.URL + c.root, "anonymous": "true"}

@@ -11,7 +11,6 @@ import (
 	"math"
 	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"slices"
 	"strings"
@@ -22,6 +21,8 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/sockets"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest/hubfake"
 )
@@ -165,7 +166,9 @@ func (f *fixture) answer(method string, n int64, response string) {
 	})
 }
 
-func TestRangesAndFingerprints(t *testing.T) {
+func TestRangesAndFingerprints(t *testing.T) { testenv.Virtual(t, testRangesAndFingerprints) }
+
+func testRangesAndFingerprints(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n")
 	for path, want := range map[string]string{
@@ -198,7 +201,9 @@ func TestRangesAndFingerprints(t *testing.T) {
 	f.sent(map[string]int{"resolve": 3, "signed": 2})
 }
 
-func TestOddNames(t *testing.T) {
+func TestOddNames(t *testing.T) { testenv.Virtual(t, testOddNames) }
+
+func testOddNames(t *testing.T) {
 	f := start(t, hubfake.Config{Name: "datasets/o/n"})
 	want := []string{" a b", "#?&=", "%2F", "a+b.bin", "a\\b\n", "empty", "z #+", "é@;"}
 	files := map[string]string{"d/empty": "", "d/z #+/resolve/x": "deep", "d/" + strings.Repeat("ü", 200): "long"}
@@ -222,7 +227,9 @@ func TestOddNames(t *testing.T) {
 	}
 }
 
-func TestCommitIsKept(t *testing.T) {
+func TestCommitIsKept(t *testing.T) { testenv.Virtual(t, testCommitIsKept) }
+
+func testCommitIsKept(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n")
 	f.hub.Push("main", map[string]string{"dir/file": "new"})
@@ -238,13 +245,17 @@ func TestCommitIsKept(t *testing.T) {
 	f.fails(err, dfs.UnderStore, "instead of "+f.commit)
 }
 
-func TestRenamedRepository(t *testing.T) {
+func TestRenamedRepository(t *testing.T) { testenv.Virtual(t, testRenamedRepository) }
+
+func testRenamedRepository(t *testing.T) {
 	f := start(t, hubfake.Config{FormerName: "legacy", Private: true})
 	f.reads(f.open("legacy@main", "token="+hubfake.Token), "large.bin", 0, 99, digits)
 	f.sent(map[string]int{"resolve": 1, "signed": 1})
 }
 
-func TestOpenSaysWhatToDo(t *testing.T) {
+func TestOpenSaysWhatToDo(t *testing.T) { testenv.Virtual(t, testOpenSaysWhatToDo) }
+
+func testOpenSaysWhatToDo(t *testing.T) {
 	f := start(t, hubfake.Config{Gated: true})
 	const token = "token=" + hubfake.Token
 	for _, c := range []struct {
@@ -268,7 +279,9 @@ func TestOpenSaysWhatToDo(t *testing.T) {
 	f.reads(f.open("o/n", token), "large.bin", 0, 99, digits)
 }
 
-func TestTokenOfProcess(t *testing.T) {
+func TestTokenOfProcess(t *testing.T) { testenv.Virtual(t, testTokenOfProcess) }
+
+func testTokenOfProcess(t *testing.T) {
 	f := start(t, hubfake.Config{Private: true})
 	f.ok(os.WriteFile(TokenFile(), []byte(hubfake.Token+"\n"), 0o600))
 	f.open("o/n")
@@ -285,23 +298,26 @@ func TestTokenOfProcess(t *testing.T) {
 }
 
 // TestRedirects checks which targets of redirects get the token. All names lead to one server.
-func TestRedirects(t *testing.T) {
+func TestRedirects(t *testing.T) { testenv.Virtual(t, testRedirects) }
+
+func testRedirects(t *testing.T) {
 	f := start(t, hubfake.Config{})
-	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := testenv.NewUnstartedHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if to := r.FormValue("to"); to != "" {
 			http.Redirect(w, r, to, http.StatusFound)
 		} else {
 			fmt.Fprint(w, r.Header.Get("Authorization"), r.Referer())
 		}
 	}))
+	server.StartTLS()
 	defer server.Close()
 
 	c, err := newClient(f.h, options{endpoint: parseEndpoint("hub.test"), token: "secret"})
 	f.ok(err)
 	c.transport.Proxy = nil
 	c.transport.TLSClientConfig = &tls.Config{InsecureSkipVerify: true}
-	c.transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
-		return net.Dial("tcp", server.Listener.Addr().String())
+	c.transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return sockets.Dial(ctx, server.Listener.Addr().String())
 	}
 
 	for to, want := range map[string]string{
@@ -319,7 +335,9 @@ func TestRedirects(t *testing.T) {
 }
 
 // TestBadDownloads answers requests for the bytes "234".
-func TestBadDownloads(t *testing.T) {
+func TestBadDownloads(t *testing.T) { testenv.Virtual(t, testBadDownloads) }
+
+func testBadDownloads(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n", "token="+hubfake.Token)
 	const partial = "206\nContent-Range: bytes 2-4/10\n"
@@ -357,7 +375,9 @@ func TestBadDownloads(t *testing.T) {
 	f.fails(err, dfs.UnderStore, "does not honor ranges")
 }
 
-func TestSignedURLsAreReused(t *testing.T) {
+func TestSignedURLsAreReused(t *testing.T) { testenv.Virtual(t, testSignedURLsAreReused) }
+
+func testSignedURLsAreReused(t *testing.T) {
 	f := start(t, hubfake.Config{SignRanges: true})
 	s := f.open("o/n")
 	for i := range int64(10) {
@@ -371,7 +391,9 @@ func TestSignedURLsAreReused(t *testing.T) {
 }
 
 // TestBadListings checks that a directory never appears to be missing, empty or incomplete.
-func TestBadListings(t *testing.T) {
+func TestBadListings(t *testing.T) { testenv.Virtual(t, testBadListings) }
+
+func testBadListings(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n")
 	const ok, item = "200\n\n", `{"type": "directory", "path": "dir/a"}`
@@ -390,7 +412,9 @@ func TestBadListings(t *testing.T) {
 	f.reads(s, "dir/file", 0, 99, digits)
 }
 
-func TestEachPageIsFetchedOnce(t *testing.T) {
+func TestEachPageIsFetchedOnce(t *testing.T) { testenv.Virtual(t, testEachPageIsFetchedOnce) }
+
+func testEachPageIsFetchedOnce(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n")
 	f.hub.SetHook(func(_ string, w http.ResponseWriter, r *http.Request) bool {
@@ -416,7 +440,9 @@ func TestEachPageIsFetchedOnce(t *testing.T) {
 	f.sent(map[string]int{"tree": 4})
 }
 
-func TestListingsAreBounded(t *testing.T) {
+func TestListingsAreBounded(t *testing.T) { testenv.Virtual(t, testListingsAreBounded) }
+
+func testListingsAreBounded(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n")
 	s.listings.limitBytes = 4000
@@ -431,7 +457,9 @@ func TestListingsAreBounded(t *testing.T) {
 	f.fails(err, dfs.UnderStore, "too large")
 }
 
-func TestHealthChecks(t *testing.T) {
+func TestHealthChecks(t *testing.T) { testenv.Virtual(t, testHealthChecks) }
+
+func testHealthChecks(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	s := f.open("o/n")
 	for range 10 {
@@ -447,7 +475,9 @@ func TestHealthChecks(t *testing.T) {
 	f.fails(err, dfs.UnderStore, "no longer serves")
 }
 
-func TestRateLimits(t *testing.T) {
+func TestRateLimits(t *testing.T) { testenv.Virtual(t, testRateLimits) }
+
+func testRateLimits(t *testing.T) {
 	f := start(t, hubfake.Config{})
 	for response, want := range map[string]time.Duration{
 		"429\nRetry-After: 7":                    7 * time.Second,
@@ -479,13 +509,19 @@ func TestRateLimits(t *testing.T) {
 	f.sent(map[string]int{"resolve": maxAttempts})
 }
 
-func TestSpace(t *testing.T) {
+func TestSpace(t *testing.T) { testenv.Virtual(t, testSpace) }
+
+func testSpace(t *testing.T) {
 	f := start(t, hubfake.Config{Name: "spaces/o/n"})
 	f.reads(f.open("spaces/o/n"), "small", 0, 99, digits)
 }
 
 // TestParallelReadsShareSignedURL checks that readahead does not use up the hub's rate limit.
 func TestParallelReadsShareSignedURL(t *testing.T) {
+	testenv.Virtual(t, testParallelReadsShareSignedURL)
+}
+
+func testParallelReadsShareSignedURL(t *testing.T) {
 	f := start(t, hubfake.Config{SignRanges: true})
 	s := f.open("o/n")
 	var readers sync.WaitGroup

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
@@ -53,7 +54,9 @@ func read(t *testing.T, manifest string, from Position, files ...[]byte) (rows [
 
 // TestRows checks that keys are unescaped, that only current versions count, and that reading
 // resumes.
-func TestRows(t *testing.T) {
+func TestRows(t *testing.T) { testenv.Virtual(t, testRows) }
+
+func testRows(t *testing.T) {
 	files := [][]byte{compress(goodRow +
 		`"b","old","v1","false","false","5","2026-01-02T03:04:05.000Z","etag"` + "\n" +
 		`"b","deleted","v3","true","true","","2026-01-02T03:04:05.000Z",""` + "\n"),
@@ -72,7 +75,9 @@ func TestRows(t *testing.T) {
 	}
 }
 
-func TestMalformedReports(t *testing.T) {
+func TestMalformedReports(t *testing.T) { testenv.Virtual(t, testMalformedReports) }
+
+func testMalformedReports(t *testing.T) {
 	good := compress(goodRow)
 	for name, c := range map[string]struct {
 		manifest string

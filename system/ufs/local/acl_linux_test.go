@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
@@ -22,7 +23,9 @@ const (
 )
 
 // TestACLs checks that Stat and List report ACLs, and that an overwrite neither adds nor drops one.
-func TestACLs(t *testing.T) {
+func TestACLs(t *testing.T) { testenv.Virtual(t, testACLs) }
+
+func testACLs(t *testing.T) {
 	root := t.TempDir()
 	s, err := Open(host.NewReal(), root, Options{})
 	err = errors.Join(err, os.WriteFile(root+"/plain", nil, 0o640), os.WriteFile(root+"/listed", nil, 0o600),

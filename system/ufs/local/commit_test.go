@@ -5,10 +5,13 @@ import (
 	"path/filepath"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/local"
@@ -46,13 +49,19 @@ func increment(t *testing.T, s ufs.Store) bool {
 
 // TestCompareAndSwap checks that concurrent stores on one directory lose no update, although all
 // versions have the same size and follow each other quickly.
-func TestCompareAndSwap(t *testing.T) {
+func TestCompareAndSwap(t *testing.T) { testenv.Virtual(t, testCompareAndSwap) }
+
+func testCompareAndSwap(t *testing.T) {
 	root := t.TempDir()
 	ufstest.Put(t.Context(), t, open(t, root), "counter", []byte("1000"))
 
 	var writers sync.WaitGroup
+	clock := &tickingHost{Host: host.NewReal()}
 	for i := range 4 {
-		s := open(t, root)
+		s, err := local.Open(clock, root, local.Options{})
+		must(t, err)
+		defer s.Close()
+
 		if i%2 == 0 {
 			local.DisableUnnamedFiles(s)
 		}
@@ -76,6 +85,10 @@ func TestCompareAndSwap(t *testing.T) {
 // TestCommitInheritsFromDirectory checks that a new file gets the group of a setgid directory above
 // it, even if its parent does not exist yet.
 func TestCommitInheritsFromDirectory(t *testing.T) {
+	testenv.Virtual(t, testCommitInheritsFromDirectory)
+}
+
+func testCommitInheritsFromDirectory(t *testing.T) {
 	testenv.NeedRoot(t)
 	root := t.TempDir()
 	shared := filepath.Join(root, "shared")
@@ -86,4 +99,15 @@ func TestCommitInheritsFromDirectory(t *testing.T) {
 	if e := ufstest.Put(t.Context(), t, open(t, root), "shared/new/f", nil); e.Group != "4321" {
 		t.Errorf("the file has the group %q", e.Group)
 	}
+}
+
+// tickingHost has a clock that advances while code computes, as a real one does. Otherwise a file
+// that reuses an inode would get the fingerprint of an earlier file.
+type tickingHost struct {
+	host.Host
+	ticks atomic.Int64
+}
+
+func (h *tickingHost) Now() time.Time {
+	return h.Host.Now().Add(time.Duration(h.ticks.Add(1)) * time.Microsecond)
 }

@@ -31,14 +31,16 @@ func open(t *testing.T, dir string) *local.Store {
 
 // TestConformance runs the conformance suite on a real directory.
 func TestConformance(t *testing.T) {
-	ufstest.Run(t, func(t *testing.T) ufs.Store {
+	ufstest.RunWith(t, testenv.RunVirtual, func(t *testing.T) ufs.Store {
 		return open(t, t.TempDir())
 	}, ufstest.Options{BigObjectBytes: 9 << 20,
 		Model: func() ufs.Store { return mem.New(host.NewReal()) }})
 }
 
 // TestOpenErrors checks that Open explains an invalid root.
-func TestOpenErrors(t *testing.T) {
+func TestOpenErrors(t *testing.T) { testenv.Virtual(t, testOpenErrors) }
+
+func testOpenErrors(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")
 	must(t, os.WriteFile(file, nil, 0o644))
@@ -78,7 +80,9 @@ func list(t *testing.T, s ufs.Store, dir string) map[string]ufs.Entry {
 
 // TestSpecialFiles checks that pipes and odd names are reported as unmappable, and that opening a
 // pipe does not hang.
-func TestSpecialFiles(t *testing.T) {
+func TestSpecialFiles(t *testing.T) { testenv.Virtual(t, testSpecialFiles) }
+
+func testSpecialFiles(t *testing.T) {
 	root := t.TempDir()
 	must(t, syscall.Mkfifo(filepath.Join(root, "pipe"), 0o644))
 	must(t, os.WriteFile(filepath.Join(root, "bad\xff"), nil, 0o644))
@@ -97,7 +101,9 @@ func TestSpecialFiles(t *testing.T) {
 
 // TestTemporaryFiles checks that a listing hides temporary files, and removes only those older than
 // a day.
-func TestTemporaryFiles(t *testing.T) {
+func TestTemporaryFiles(t *testing.T) { testenv.Virtual(t, testTemporaryFiles) }
+
+func testTemporaryFiles(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	local.DisableUnnamedFiles(s)
@@ -122,7 +128,9 @@ func TestTemporaryFiles(t *testing.T) {
 }
 
 // TestModes checks that modes are stored exactly, regardless of the umask.
-func TestModes(t *testing.T) {
+func TestModes(t *testing.T) { testenv.Virtual(t, testModes) }
+
+func testModes(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
@@ -138,42 +146,14 @@ func TestModes(t *testing.T) {
 	}
 }
 
-// TestDiskFull checks the error kinds for a full and a read-only file system. It needs root to
-// mount a tmpfs.
-func TestDiskFull(t *testing.T) {
-	root := t.TempDir()
-	if err := syscall.Mount("tmpfs", root, "tmpfs", 0, "size=64k"); err != nil {
-		testenv.Missing(t, "cannot mount a small tmpfs: %v", err)
-	}
-	defer func() { _ = syscall.Unmount(root, syscall.MNT_DETACH) }()
-
-	s := open(t, root)
-	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
-	must(t, err)
-	_, err = w.Write(make([]byte, 1<<20))
-	if !dfs.IsKind(err, dfs.NoSpace) {
-		t.Errorf("write to a full disk: %v", err)
-	}
-
-	w.Abort()
-	if got := list(t, s, ""); len(got) != 0 {
-		t.Errorf("left: %v", got)
-	}
-	if err := syscall.Mount("", root, "", syscall.MS_REMOUNT|syscall.MS_RDONLY, ""); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := s.Create(context.Background(), "o", ufs.CreateOptions{}); !dfs.IsKind(err, dfs.ReadOnly) {
-		t.Errorf("create on a read-only disk: %v", err)
-	}
-	if err := s.Mkdir(context.Background(), "d", ufs.Attributes{Mode: 0o755}); !dfs.IsKind(err, dfs.ReadOnly) {
-		t.Errorf("mkdir on a read-only disk: %v", err)
-	}
-}
-
 // TestRemoveDirectoryWithWriters checks that a directory that holds only the temporary files of
 // uncommitted writes can be removed, and that those writes then fail to commit. A directory with a
 // regular entry cannot be removed.
 func TestRemoveDirectoryWithWriters(t *testing.T) {
+	testenv.Virtual(t, testRemoveDirectoryWithWriters)
+}
+
+func testRemoveDirectoryWithWriters(t *testing.T) {
 	dir := t.TempDir()
 	s, err := local.Open(host.NewReal(), dir, local.Options{})
 	if err != nil {
@@ -207,6 +187,10 @@ func TestRemoveDirectoryWithWriters(t *testing.T) {
 
 // TestSpecialFilesAreNotReplaced checks that neither a write nor a rename replaces a pipe.
 func TestSpecialFilesAreNotReplaced(t *testing.T) {
+	testenv.Virtual(t, testSpecialFilesAreNotReplaced)
+}
+
+func testSpecialFilesAreNotReplaced(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	ctx := t.Context()
@@ -232,7 +216,9 @@ func TestSpecialFilesAreNotReplaced(t *testing.T) {
 
 // TestRenameOverWriters checks that a rename can replace a directory with only temporary files, but
 // not one with a real entry.
-func TestRenameOverWriters(t *testing.T) {
+func TestRenameOverWriters(t *testing.T) { testenv.Virtual(t, testRenameOverWriters) }
+
+func testRenameOverWriters(t *testing.T) {
 	for _, entry := range []bool{false, true} {
 		s := open(t, t.TempDir())
 		ctx := t.Context()
@@ -261,7 +247,9 @@ func TestRenameOverWriters(t *testing.T) {
 }
 
 // TestLinksIntoRepository checks that a followed link does not lead into a snapshot repository.
-func TestLinksIntoRepository(t *testing.T) {
+func TestLinksIntoRepository(t *testing.T) { testenv.Virtual(t, testLinksIntoRepository) }
+
+func testLinksIntoRepository(t *testing.T) {
 	const chunk = ufs.SnapshotRepository + "/chunk"
 	dir := t.TempDir()
 	ufstest.Put(t.Context(), t, open(t, dir), chunk, []byte("private"))
@@ -289,7 +277,9 @@ func TestLinksIntoRepository(t *testing.T) {
 }
 
 // TestRepositoryFingerprint checks that all calls give a copy a fingerprint that is not a digest.
-func TestRepositoryFingerprint(t *testing.T) {
+func TestRepositoryFingerprint(t *testing.T) { testenv.Virtual(t, testRepositoryFingerprint) }
+
+func testRepositoryFingerprint(t *testing.T) {
 	const path = ufs.SnapshotRepository + "/copy"
 	s := open(t, t.TempDir())
 	w, err := s.Create(t.Context(), path, ufs.CreateOptions{})

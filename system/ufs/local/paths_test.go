@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
@@ -61,34 +62,40 @@ func FuzzPaths(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, path string) {
-		top := t.TempDir()
-		root := filepath.Join(top, "root")
-		must(t, os.MkdirAll(root, 0o755))
-		must(t, os.WriteFile(filepath.Join(top, "secret"), []byte("secret"), 0o600))
-		must(t, os.MkdirAll(filepath.Join(top, "outside"), 0o700))
-		must(t, os.Symlink("../secret", filepath.Join(root, "link")))
-		must(t, os.Symlink(filepath.Join(top, "outside"), filepath.Join(root, "linkdir")))
-		s := open(t, root)
-		ufstest.Put(t.Context(), t, s, "x", []byte("x"))
-		everyOperation(t.Context(), s, path)
-		names, err := os.ReadDir(top)
-		must(t, err)
-		secret, err := os.ReadFile(filepath.Join(top, "secret"))
-		must(t, err)
-		outside, err := os.ReadDir(filepath.Join(top, "outside"))
-		must(t, err)
-		info, err := os.Stat(filepath.Join(top, "secret"))
-		must(t, err)
-		if len(names) != 3 || string(secret) != "secret" || len(outside) != 0 || info.Mode().Perm() != 0o600 {
-			t.Errorf("path %q: beside the root are %v, the secret is %q with mode %v, outside %v",
-				path, names, secret, info.Mode(), outside)
-		}
+		testenv.Virtual(t, func(t *testing.T) { fuzzPaths(t, path) })
 	})
+}
+
+func fuzzPaths(t *testing.T, path string) {
+	top := t.TempDir()
+	root := filepath.Join(top, "root")
+	must(t, os.MkdirAll(root, 0o755))
+	must(t, os.WriteFile(filepath.Join(top, "secret"), []byte("secret"), 0o600))
+	must(t, os.MkdirAll(filepath.Join(top, "outside"), 0o700))
+	must(t, os.Symlink("../secret", filepath.Join(root, "link")))
+	must(t, os.Symlink(filepath.Join(top, "outside"), filepath.Join(root, "linkdir")))
+	s := open(t, root)
+	ufstest.Put(t.Context(), t, s, "x", []byte("x"))
+	everyOperation(t.Context(), s, path)
+	names, err := os.ReadDir(top)
+	must(t, err)
+	secret, err := os.ReadFile(filepath.Join(top, "secret"))
+	must(t, err)
+	outside, err := os.ReadDir(filepath.Join(top, "outside"))
+	must(t, err)
+	info, err := os.Stat(filepath.Join(top, "secret"))
+	must(t, err)
+	if len(names) != 3 || string(secret) != "secret" || len(outside) != 0 || info.Mode().Perm() != 0o600 {
+		t.Errorf("path %q: beside the root are %v, the secret is %q with mode %v, outside %v",
+			path, names, secret, info.Mode(), outside)
+	}
 }
 
 // TestSwappedLinks checks that writes never escape the root while a directory is repeatedly swapped
 // with a symbolic link to the outside.
-func TestSwappedLinks(t *testing.T) {
+func TestSwappedLinks(t *testing.T) { testenv.Virtual(t, testSwappedLinks) }
+
+func testSwappedLinks(t *testing.T) {
 	top := t.TempDir()
 	root, outside := filepath.Join(top, "root"), filepath.Join(top, "outside")
 	must(t, os.MkdirAll(filepath.Join(root, "d"), 0o755))
@@ -128,7 +135,9 @@ func TestSwappedLinks(t *testing.T) {
 
 // TestCanceledCallers checks that every operation returns Canceled for a canceled context, and
 // changes nothing.
-func TestCanceledCallers(t *testing.T) {
+func TestCanceledCallers(t *testing.T) { testenv.Virtual(t, testCanceledCallers) }
+
+func testCanceledCallers(t *testing.T) {
 	s := open(t, t.TempDir())
 	ufstest.Put(t.Context(), t, s, "x", []byte("content"))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -158,7 +167,9 @@ func TestCanceledCallers(t *testing.T) {
 
 // TestAttributes sets each attribute alone and all at once, by name and by number, and reads them
 // back.
-func TestAttributes(t *testing.T) {
+func TestAttributes(t *testing.T) { testenv.Virtual(t, testAttributes) }
+
+func testAttributes(t *testing.T) {
 	s := open(t, t.TempDir())
 	ufstest.Put(t.Context(), t, s, "o", []byte("content"))
 	me, err := user.Current()
@@ -222,7 +233,9 @@ func TestAttributes(t *testing.T) {
 
 // TestRepeatedCommit checks that Commit can be repeated after a failure but not after success, and
 // that a later Abort leaves another writer's object intact.
-func TestRepeatedCommit(t *testing.T) {
+func TestRepeatedCommit(t *testing.T) { testenv.Virtual(t, testRepeatedCommit) }
+
+func testRepeatedCommit(t *testing.T) {
 	s := open(t, t.TempDir())
 	w, err := s.Create(t.Context(), "d/o", ufs.CreateOptions{})
 	must(t, err)

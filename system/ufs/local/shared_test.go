@@ -2,7 +2,6 @@ package local_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -40,7 +39,9 @@ func ownerAndMode(t *testing.T, path string) (uid, mode uint32) {
 
 // TestSetIDNeedsTheRealOwner checks that a file becomes setuid or setgid only for the user and
 // group that it was written for.
-func TestSetIDNeedsTheRealOwner(t *testing.T) {
+func TestSetIDNeedsTheRealOwner(t *testing.T) { testenv.Virtual(t, testSetIDNeedsTheRealOwner) }
+
+func testSetIDNeedsTheRealOwner(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	stranger := ufs.CommitOptions{Mode: 0o6755, Owner: "no-such-user", Group: "no-such-group"}
@@ -67,7 +68,9 @@ func TestSetIDNeedsTheRealOwner(t *testing.T) {
 
 // TestOwnership checks that new entries belong to their writer and that an overwrite keeps the
 // owner, mode and extended attributes of the file that it replaces.
-func TestOwnership(t *testing.T) {
+func TestOwnership(t *testing.T) { testenv.Virtual(t, testOwnership) }
+
+func testOwnership(t *testing.T) {
 	testenv.NeedRoot(t)
 	root := t.TempDir()
 	s := open(t, root)
@@ -94,7 +97,9 @@ func TestOwnership(t *testing.T) {
 
 // TestIdentity checks that operations fail with Unavailable while the root directory is missing or
 // replaced by another, and succeed again when the original directory is back.
-func TestIdentity(t *testing.T) {
+func TestIdentity(t *testing.T) { testenv.Virtual(t, testIdentity) }
+
+func testIdentity(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "share")
 	must(t, os.Mkdir(root, 0o755))
 	id, err := open(t, root).ID(t.Context())
@@ -137,7 +142,9 @@ func TestIdentity(t *testing.T) {
 }
 
 // TestChangeDuringRead checks that a reader never returns bytes written after it was opened.
-func TestChangeDuringRead(t *testing.T) {
+func TestChangeDuringRead(t *testing.T) { testenv.Virtual(t, testChangeDuringRead) }
+
+func testChangeDuringRead(t *testing.T) {
 	root := t.TempDir()
 	s := open(t, root)
 	file := filepath.Join(root, "f")
@@ -158,7 +165,9 @@ func TestChangeDuringRead(t *testing.T) {
 
 // TestFollowSymlinks checks that with Options.FollowSymlinks, links are read as their targets,
 // cycles are not followed, and the store is read-only.
-func TestFollowSymlinks(t *testing.T) {
+func TestFollowSymlinks(t *testing.T) { testenv.Virtual(t, testFollowSymlinks) }
+
+func testFollowSymlinks(t *testing.T) {
 	root, outside := t.TempDir(), t.TempDir()
 	must(t, os.WriteFile(filepath.Join(outside, "blob"), []byte("data"), 0o644))
 
@@ -186,32 +195,9 @@ func TestFollowSymlinks(t *testing.T) {
 	}
 }
 
-// TestCommitAcrossFileSystems checks that a file can be written on a nested file system, but that
-// data prepared outside cannot be committed there.
-func TestCommitAcrossFileSystems(t *testing.T) {
-	root := t.TempDir()
-	nested := filepath.Join(root, "nested")
-	must(t, os.Mkdir(nested, 0o755))
-	if err := syscall.Mount("tmpfs", nested, "tmpfs", 0, "size=1m"); err != nil {
-		testenv.Missing(t, "cannot mount a tmpfs: %v", err)
-	}
-	defer func() { _ = syscall.Unmount(nested, syscall.MNT_DETACH) }()
+func TestRenameOntoHardLink(t *testing.T) { testenv.Virtual(t, testRenameOntoHardLink) }
 
-	s := open(t, root)
-	ufstest.Put(t.Context(), t, s, "nested/new/f", []byte("old"))
-	w, err := s.Create(t.Context(), "f", ufs.CreateOptions{})
-	must(t, err)
-	defer w.Abort()
-
-	if _, err := w.Commit(t.Context(), ufs.CommitOptions{Path: "nested/new/f"}); !errors.Is(err, ufs.ErrCannotMove) {
-		t.Errorf("commit on another file system: %v", err)
-	}
-	if got := string(ufstest.Get(t.Context(), t, s, "nested/new/f", 0, 10)); got != "old" {
-		t.Errorf("the target holds %q", got)
-	}
-}
-
-func TestRenameOntoHardLink(t *testing.T) {
+func testRenameOntoHardLink(t *testing.T) {
 	root := t.TempDir()
 	must(t, os.WriteFile(filepath.Join(root, "a"), []byte("x"), 0o644))
 	must(t, os.Link(filepath.Join(root, "a"), filepath.Join(root, "b")))
@@ -224,7 +210,9 @@ func TestRenameOntoHardLink(t *testing.T) {
 
 // TestChownWithoutAccount checks that a file for an unknown user leaves its former owner, and never
 // becomes a setuid program of the server's user.
-func TestChownWithoutAccount(t *testing.T) {
+func TestChownWithoutAccount(t *testing.T) { testenv.Virtual(t, testChownWithoutAccount) }
+
+func testChownWithoutAccount(t *testing.T) {
 	testenv.NeedRoot(t)
 	root := t.TempDir()
 	s := open(t, root)
@@ -256,7 +244,9 @@ func (s *losesMkdirReply) Mkdir(ctx context.Context, path string, a ufs.Attribut
 }
 
 // TestExclusiveMkdir checks that a retry accepts the directory of its first attempt, and no other.
-func TestExclusiveMkdir(t *testing.T) {
+func TestExclusiveMkdir(t *testing.T) { testenv.Virtual(t, testExclusiveMkdir) }
+
+func testExclusiveMkdir(t *testing.T) {
 	s := open(t, t.TempDir())
 	a := ufs.Attributes{Mode: 0o755, Owner: "no-such-user", Exclusive: true}
 	retried := func() error {
@@ -276,7 +266,9 @@ func TestExclusiveMkdir(t *testing.T) {
 
 // TestSillyRenamedFiles checks that an NFS client's name for a removed file is hidden, and that an
 // ordinary file with a similar name is not.
-func TestSillyRenamedFiles(t *testing.T) {
+func TestSillyRenamedFiles(t *testing.T) { testenv.Virtual(t, testSillyRenamedFiles) }
+
+func testSillyRenamedFiles(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	const copied = ".nfs000000000000000000000001"
@@ -294,7 +286,9 @@ func TestSillyRenamedFiles(t *testing.T) {
 
 // TestServerKeepsAccess checks that a restrictive mode does not lock the server out of the entries
 // that it keeps for another user.
-func TestServerKeepsAccess(t *testing.T) {
+func TestServerKeepsAccess(t *testing.T) { testenv.Virtual(t, testServerKeepsAccess) }
+
+func testServerKeepsAccess(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir)
 	must(t, s.Mkdir(t.Context(), "d", ufs.Attributes{Mode: 0o050, Owner: "no-such-user"}))
@@ -308,7 +302,9 @@ func TestServerKeepsAccess(t *testing.T) {
 }
 
 // TestChangeTime checks that the option notices a rewrite that keeps the length and the mtime.
-func TestChangeTime(t *testing.T) {
+func TestChangeTime(t *testing.T) { testenv.Virtual(t, testChangeTime) }
+
+func testChangeTime(t *testing.T) {
 	root := t.TempDir()
 	rewrite := func(content string) {
 		must(t, os.WriteFile(root+"/f", []byte(content), 0o644))

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -11,11 +12,13 @@ import (
 
 // TestConformance runs the conformance suite on the in-memory driver.
 func TestConformance(t *testing.T) {
-	ufstest.Run(t, func(t *testing.T) ufs.Store { return mem.New(host.NewReal()) }, ufstest.Options{})
+	ufstest.RunWith(t, testenv.RunVirtual, func(t *testing.T) ufs.Store { return mem.New(host.NewReal()) }, ufstest.Options{})
 }
 
 // TestSpace checks that two nodes which open one name see one store.
-func TestSpace(t *testing.T) {
+func TestSpace(t *testing.T) { testenv.Virtual(t, testSpace) }
+
+func testSpace(t *testing.T) {
 	var space mem.Space
 	h := host.NewReal()
 	ufstest.Put(t.Context(), t, space.Open(h, "a"), "o", []byte("x"))

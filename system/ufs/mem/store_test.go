@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -33,7 +34,9 @@ func paths(t *testing.T, s ufs.Store, dir string) (all []string) {
 
 // TestMoves checks that a rename moves a whole subtree and leaves siblings with a common prefix
 // alone.
-func TestMoves(t *testing.T) {
+func TestMoves(t *testing.T) { testenv.Virtual(t, testMoves) }
+
+func testMoves(t *testing.T) {
 	for _, test := range []struct {
 		from, to string
 		want     []string
@@ -60,7 +63,9 @@ func TestMoves(t *testing.T) {
 
 // TestRefusedMoves checks that a failed rename returns the right kind and changes nothing, not even
 // the target's parents.
-func TestRefusedMoves(t *testing.T) {
+func TestRefusedMoves(t *testing.T) { testenv.Virtual(t, testRefusedMoves) }
+
+func testRefusedMoves(t *testing.T) {
 	s := mem.New(host.NewReal())
 	for _, path := range []string{"d/o", "e/o", "o"} {
 		ufstest.Put(t.Context(), t, s, path, []byte(path))
@@ -89,7 +94,9 @@ func TestRefusedMoves(t *testing.T) {
 
 // TestCommitConflicts checks that Commit fails if the path became a directory or a parent became a
 // file, and that it succeeds exactly once after the conflict is removed.
-func TestCommitConflicts(t *testing.T) {
+func TestCommitConflicts(t *testing.T) { testenv.Virtual(t, testCommitConflicts) }
+
+func testCommitConflicts(t *testing.T) {
 	s := mem.New(host.NewReal())
 	begin := func(path string) ufs.Writer {
 		w, err := s.Create(t.Context(), path, ufs.CreateOptions{})
@@ -145,7 +152,9 @@ func TestCommitConflicts(t *testing.T) {
 
 // TestReadersKeepTheirContent checks that an open reader is unaffected when its object is replaced
 // or removed.
-func TestReadersKeepTheirContent(t *testing.T) {
+func TestReadersKeepTheirContent(t *testing.T) { testenv.Virtual(t, testReadersKeepTheirContent) }
+
+func testReadersKeepTheirContent(t *testing.T) {
 	s := mem.New(host.NewReal())
 	first := ufstest.Put(t.Context(), t, s, "o", []byte("first"))
 	var readers []io.ReadCloser
@@ -172,7 +181,9 @@ func TestReadersKeepTheirContent(t *testing.T) {
 
 // TestListAcrossPages checks that a multi-page listing yields each unchanged name once and in order
 // during concurrent changes, and stops when its context is canceled.
-func TestListAcrossPages(t *testing.T) {
+func TestListAcrossPages(t *testing.T) { testenv.Virtual(t, testListAcrossPages) }
+
+func testListAcrossPages(t *testing.T) {
 	s := mem.New(host.NewReal())
 	const n = 2500
 	for i := range n {
@@ -220,7 +231,9 @@ func TestListAcrossPages(t *testing.T) {
 
 // TestSetAttr checks that nil arguments change nothing, that file type bits are dropped from the
 // mode, and that invalid paths fail.
-func TestSetAttr(t *testing.T) {
+func TestSetAttr(t *testing.T) { testenv.Virtual(t, testSetAttr) }
+
+func testSetAttr(t *testing.T) {
 	s := mem.New(host.NewReal())
 	before := ufstest.Put(t.Context(), t, s, "o", []byte("x"))
 	mode := uint32(0o104711)

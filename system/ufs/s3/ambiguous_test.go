@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
@@ -21,7 +22,9 @@ func isCopy(r *http.Request) bool { return r.Header.Get("X-Amz-Copy-Source") != 
 
 // TestAbortedUploadIsNoSuccess checks that an existing object of equal size is not mistaken for the
 // result of an upload that the server aborted.
-func TestAbortedUploadIsNoSuccess(t *testing.T) {
+func TestAbortedUploadIsNoSuccess(t *testing.T) { testenv.Virtual(t, testAbortedUploadIsNoSuccess) }
+
+func testAbortedUploadIsNoSuccess(t *testing.T) {
 	const size = 6 << 20
 	server := s3fake.Start(t)
 	server.Put("o", strings.Repeat("a", size))
@@ -41,6 +44,10 @@ func TestAbortedUploadIsNoSuccess(t *testing.T) {
 // TestExclusiveWriteWithLostReply checks that an exclusive write succeeds if its first request
 // created the object but the reply was lost.
 func TestExclusiveWriteWithLostReply(t *testing.T) {
+	testenv.Virtual(t, testExclusiveWriteWithLostReply)
+}
+
+func testExclusiveWriteWithLostReply(t *testing.T) {
 	for _, size := range []int{10, 6 << 20} {
 		server := s3fake.Start(t)
 		var lost atomic.Bool
@@ -67,7 +74,9 @@ func TestExclusiveWriteWithLostReply(t *testing.T) {
 
 // TestEqualBytesProveNoWin checks that a contended write whose request was lost does not take
 // another writer's object for its own.
-func TestEqualBytesProveNoWin(t *testing.T) {
+func TestEqualBytesProveNoWin(t *testing.T) { testenv.Virtual(t, testEqualBytesProveNoWin) }
+
+func testEqualBytesProveNoWin(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Fail(func(r *http.Request) *s3fake.Failure {
 		if r.Method != http.MethodPut {
@@ -94,6 +103,10 @@ func TestEqualBytesProveNoWin(t *testing.T) {
 // fails, as a copy in versitygw does if its source is removed meanwhile. Another program then
 // writes one of the keys. Its object must stay, and the error must not claim that nothing happened.
 func TestChangeAppliedDespiteError(t *testing.T) {
+	testenv.Virtual(t, testChangeAppliedDespiteError)
+}
+
+func testChangeAppliedDespiteError(t *testing.T) {
 	for name, c := range map[string]struct {
 		rename           bool
 		written, content string
@@ -133,6 +146,10 @@ func TestChangeAppliedDespiteError(t *testing.T) {
 
 // TestThrottledChangeIsRepeated checks that a throttled removal or rename of a new object succeeds.
 func TestThrottledChangeIsRepeated(t *testing.T) {
+	testenv.Virtual(t, testThrottledChangeIsRepeated)
+}
+
+func testThrottledChangeIsRepeated(t *testing.T) {
 	for _, rename := range []bool{false, true} {
 		server := s3fake.Start(t)
 		server.Put("f", "ours")
@@ -164,7 +181,9 @@ func TestThrottledChangeIsRepeated(t *testing.T) {
 
 // TestWrongSize checks that neither an edit nor a copy drops the end of an object whose ETag was
 // reported with the size of an earlier version, as versitygw can do.
-func TestWrongSize(t *testing.T) {
+func TestWrongSize(t *testing.T) { testenv.Virtual(t, testWrongSize) }
+
+func testWrongSize(t *testing.T) {
 	for _, size := range []int64{1, 10, 6 << 20} {
 		server := s3fake.Start(t)
 		server.Put("o", strings.Repeat("a", int(size)))
@@ -206,7 +225,9 @@ func TestWrongSize(t *testing.T) {
 
 // TestRenameFailures checks what a directory rename leaves when one object cannot be copied or
 // deleted.
-func TestRenameFailures(t *testing.T) {
+func TestRenameFailures(t *testing.T) { testenv.Virtual(t, testRenameFailures) }
+
+func testRenameFailures(t *testing.T) {
 	keysBelow := func(dir string) (keys []string) {
 		for i := range 50 {
 			keys = append(keys, fmt.Sprintf("%s/%02d", dir, i))
@@ -268,7 +289,9 @@ func TestRenameFailures(t *testing.T) {
 }
 
 // TestRenameReportsCopiesLeft checks a directory rename that can neither finish nor be undone.
-func TestRenameReportsCopiesLeft(t *testing.T) {
+func TestRenameReportsCopiesLeft(t *testing.T) { testenv.Virtual(t, testRenameReportsCopiesLeft) }
+
+func testRenameReportsCopiesLeft(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Put("from/a", "a")
 	server.Put("from/b", "b")
@@ -288,6 +311,10 @@ func TestRenameReportsCopiesLeft(t *testing.T) {
 // TestRenameSparesConcurrentWrites checks that an object written to the source after its copy is
 // not deleted, and that objects are copied concurrently.
 func TestRenameSparesConcurrentWrites(t *testing.T) {
+	testenv.Virtual(t, testRenameSparesConcurrentWrites)
+}
+
+func testRenameSparesConcurrentWrites(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Put("from/a", "old")
 	server.Put("from/b", "b")
@@ -315,7 +342,9 @@ func TestRenameSparesConcurrentWrites(t *testing.T) {
 }
 
 // TestIgnoredRange checks that the start of an object is never served in place of a later range.
-func TestIgnoredRange(t *testing.T) {
+func TestIgnoredRange(t *testing.T) { testenv.Virtual(t, testIgnoredRange) }
+
+func testIgnoredRange(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Put("o", "0123456789")
 	server.Fail(func(r *http.Request) *s3fake.Failure {

@@ -7,13 +7,16 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
 // TestRanges checks the bytes and the fingerprint of ranged reads, including the range 0-0, which
 // minio-go treats as the whole object.
-func TestRanges(t *testing.T) {
+func TestRanges(t *testing.T) { testenv.Virtual(t, testRanges) }
+
+func testRanges(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket/p")
 	const text = "0123456789"
@@ -54,7 +57,9 @@ func TestRanges(t *testing.T) {
 
 // TestWriterLifecycle checks that an object is invisible before Commit and after Abort, and that a
 // finished writer rejects Write and Commit.
-func TestWriterLifecycle(t *testing.T) {
+func TestWriterLifecycle(t *testing.T) { testenv.Virtual(t, testWriterLifecycle) }
+
+func testWriterLifecycle(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	for name, size := range map[string]int{"small": 10, "in parts": 6 << 20} {
@@ -115,7 +120,9 @@ func names(t *testing.T, s ufs.Store, dir string) string {
 // TestForeignKeys lists a bucket with unusual keys, using several page sizes. It checks that every
 // key is either listed as a file or reported as unmappable, and that a directory takes precedence
 // over an object of the same name.
-func TestForeignKeys(t *testing.T) {
+func TestForeignKeys(t *testing.T) { testenv.Virtual(t, testForeignKeys) }
+
+func testForeignKeys(t *testing.T) {
 	long := strings.Repeat("n", 300)
 	unmappable := []string{
 		"../x", "./x", ufs.TempPrefix + "1", "/lead", "/lead2/x", "a", "d//e", "m/", long, long + "2/x",
@@ -176,7 +183,9 @@ func TestForeignKeys(t *testing.T) {
 
 // TestListEdgeCases checks listings of an empty directory, an object and a missing path, and a
 // caller that stops early.
-func TestListEdgeCases(t *testing.T) {
+func TestListEdgeCases(t *testing.T) { testenv.Virtual(t, testListEdgeCases) }
+
+func testListEdgeCases(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	if err := s.Mkdir(t.Context(), "empty", ufs.Attributes{Mode: 0}); err != nil {
@@ -217,7 +226,9 @@ func TestListEdgeCases(t *testing.T) {
 
 // TestRenames checks that renames follow the POSIX replacement rules, and that a rejected rename
 // changes nothing.
-func TestRenames(t *testing.T) {
+func TestRenames(t *testing.T) { testenv.Virtual(t, testRenames) }
+
+func testRenames(t *testing.T) {
 	for _, tt := range []struct {
 		from, to string
 		kind     dfs.Kind // 0 for success

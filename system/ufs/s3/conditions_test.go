@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
@@ -38,7 +39,9 @@ func commit(t *testing.T, s ufs.Store, path, content string, c ufs.Condition) er
 
 // TestMeasuredConditions checks that each kind of server is recognized, that a measurement saves
 // only the checks that the server makes itself, and that conditions hold before and after it.
-func TestMeasuredConditions(t *testing.T) {
+func TestMeasuredConditions(t *testing.T) { testenv.Virtual(t, testMeasuredConditions) }
+
+func testMeasuredConditions(t *testing.T) {
 	for kind, test := range map[s3fake.Conditions]struct {
 		want                      ufs.Enforcement
 		createCost, overwriteCost int
@@ -85,7 +88,9 @@ func TestMeasuredConditions(t *testing.T) {
 
 // TestCommitAfterFailure checks what a commit reports after its first request has failed, with or
 // without effect, and another program may have written the key.
-func TestCommitAfterFailure(t *testing.T) {
+func TestCommitAfterFailure(t *testing.T) { testenv.Virtual(t, testCommitAfterFailure) }
+
+func testCommitAfterFailure(t *testing.T) {
 	lost := s3fake.Failure{After: true, HangUp: true}
 	for name, test := range map[string]struct {
 		failure     s3fake.Failure
@@ -125,7 +130,9 @@ func TestCommitAfterFailure(t *testing.T) {
 
 // TestChecksums checks that every request with data has a checksum, also on a server that accepts
 // only Content-MD5.
-func TestChecksums(t *testing.T) {
+func TestChecksums(t *testing.T) { testenv.Virtual(t, testChecksums) }
+
+func testChecksums(t *testing.T) {
 	for _, acceptsCRC := range []bool{true, false} {
 		server := s3fake.Start(t)
 		server.Fail(func(r *http.Request) *s3fake.Failure {
@@ -147,7 +154,9 @@ func TestChecksums(t *testing.T) {
 
 // TestRenameLosesRace checks that a no-replace rename keeps an object that appears at its target
 // after every check, and that a rename keeps one that appears at its source just before the delete.
-func TestRenameLosesRace(t *testing.T) {
+func TestRenameLosesRace(t *testing.T) { testenv.Virtual(t, testRenameLosesRace) }
+
+func testRenameLosesRace(t *testing.T) {
 	for _, size := range []int{10, 17 << 20} {
 		server := s3fake.Start(t)
 		server.Put("a", strings.Repeat("x", size))
@@ -179,7 +188,9 @@ func TestRenameLosesRace(t *testing.T) {
 
 // TestDirectoryRenameDeletes checks that the source is deleted in a batch only where single deletes
 // would protect nothing.
-func TestDirectoryRenameDeletes(t *testing.T) {
+func TestDirectoryRenameDeletes(t *testing.T) { testenv.Virtual(t, testDirectoryRenameDeletes) }
+
+func testDirectoryRenameDeletes(t *testing.T) {
 	for kind, wantBatch := range map[s3fake.Conditions]bool{s3fake.AsVersitygw: false, s3fake.AsMinIO: true} {
 		server := s3fake.Start(t)
 		server.Conditions = kind

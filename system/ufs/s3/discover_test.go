@@ -3,13 +3,13 @@ package s3
 import (
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 const userConfig = `
@@ -83,8 +83,10 @@ func TestUserSettings(t *testing.T) {
 
 // TestPrincipal checks which credentials count as the same, and that the search ends although the
 // instance metadata service never answers.
-func TestPrincipal(t *testing.T) {
-	silent := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+func TestPrincipal(t *testing.T) { testenv.Virtual(t, testPrincipal) }
+
+func testPrincipal(t *testing.T) {
+	silent := testenv.NewHTTPServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		select {
 		case <-r.Context().Done():
 		case <-t.Context().Done():

@@ -16,9 +16,9 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
-	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
@@ -35,26 +35,11 @@ func openFake(t *testing.T, server *s3fake.Server, uri string) ufs.Store {
 	return s
 }
 
-// TestFakeConformance runs the conformance suite against the fake server, with several small page
-// sizes to exercise page boundaries.
-func TestFakeConformance(t *testing.T) {
-	o := ufstest.Options{BigObjectBytes: 13 << 20, NoAttributes: true, NoFileAsDirectory: true, NoProperties: true,
-		Model: func() ufs.Store { return mem.New(host.NewReal()) }}
-	for _, keys := range []int{0, 1, 2, 3} {
-		t.Run(fmt.Sprint("pages of ", keys), func(t *testing.T) {
-			ufstest.Run(t, func(t *testing.T) ufs.Store {
-				server := s3fake.Start(t)
-				server.MaxKeys = keys
-				return openFake(t, server, "s3://bucket/some/pre fix")
-			}, o)
-		})
-		o.BigObjectBytes = 1 << 20
-	}
-}
-
 // TestKinds checks the error kind that each operation returns for each S3 error. The kind
 // determines whether a call is retried.
-func TestKinds(t *testing.T) {
+func TestKinds(t *testing.T) { testenv.Virtual(t, testKinds) }
+
+func testKinds(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	ufstest.Put(t.Context(), t, s, "o", []byte("content"))
@@ -170,7 +155,7 @@ func TestLostReplies(t *testing.T) {
 			return s.Rename(context.Background(), "d", "e", ufs.RenameOptions{})
 		}, []string{"e/", "e/a", "e/b", "o"}},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			for at, lost := 1, true; lost; at++ {
 				server := s3fake.Start(t)
 				for _, key := range []string{"d/a", "d/b", "o"} {
@@ -229,7 +214,9 @@ func put(s ufs.Store, path, content string) error {
 
 // TestForgottenUpload checks that Commit fails, and the old object survives, if a lifecycle rule
 // aborted the upload.
-func TestForgottenUpload(t *testing.T) {
+func TestForgottenUpload(t *testing.T) { testenv.Virtual(t, testForgottenUpload) }
+
+func testForgottenUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("o", "an old content")
@@ -261,7 +248,9 @@ func TestForgottenUpload(t *testing.T) {
 
 // TestAbortEndsTheUpload checks that Abort aborts the multipart upload even after the writer's
 // context has ended.
-func TestAbortEndsTheUpload(t *testing.T) {
+func TestAbortEndsTheUpload(t *testing.T) { testenv.Virtual(t, testAbortEndsTheUpload) }
+
+func testAbortEndsTheUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -294,7 +283,9 @@ func TestAbortEndsTheUpload(t *testing.T) {
 }
 
 // TestFailedPartIsKept checks that the next Write retries a part that failed to upload.
-func TestFailedPartIsKept(t *testing.T) {
+func TestFailedPartIsKept(t *testing.T) { testenv.Virtual(t, testFailedPartIsKept) }
+
+func testFailedPartIsKept(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	w, err := s.Create(t.Context(), "o", ufs.CreateOptions{})
@@ -340,7 +331,9 @@ func TestFailedPartIsKept(t *testing.T) {
 
 // TestBrokenBody checks that a truncated response is Unavailable rather than a short read, and that
 // Retry resumes it only if the object is unchanged.
-func TestBrokenBody(t *testing.T) {
+func TestBrokenBody(t *testing.T) { testenv.Virtual(t, testBrokenBody) }
+
+func testBrokenBody(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("o", strings.Repeat("0123456789", 1000))
@@ -388,7 +381,7 @@ func TestBrokenBody(t *testing.T) {
 // source directory contains the progress object of an earlier rename.
 func TestRenameInterruptedAnywhere(t *testing.T) {
 	for name, earlier := range map[string]bool{"first rename": false, "after an interrupted rename": true} {
-		t.Run(name, func(t *testing.T) { interruptAnywhere(t, earlier) })
+		testenv.RunVirtual(t, name, func(t *testing.T) { interruptAnywhere(t, earlier) })
 	}
 }
 

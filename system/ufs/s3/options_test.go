@@ -14,12 +14,15 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
 // TestRefusedOptions checks that unknown, malformed and contradictory options are refused before
 // any request is sent, and that the error does not show a secret.
-func TestRefusedOptions(t *testing.T) {
+func TestRefusedOptions(t *testing.T) { testenv.Virtual(t, testRefusedOptions) }
+
+func testRefusedOptions(t *testing.T) {
 	for _, option := range []string{
 		"part_size=1000", "part_size=16M", "part_size=", "part_size=99999999999", "anonymous=yes", "path_style=",
 		"Endpoint=h:1", "=", "secret=x", "secret_key=", "access_key=", "profile=p", "external_id=x", "ca=/etc/ca.pem",

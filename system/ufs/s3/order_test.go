@@ -6,13 +6,16 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
 // TestListsInNameOrder checks that listings are sorted by name rather than by key, for random names
 // with bytes on both sides of "/", small pages and various start positions.
-func TestListsInNameOrder(t *testing.T) {
+func TestListsInNameOrder(t *testing.T) { testenv.Virtual(t, testListsInNameOrder) }
+
+func testListsInNameOrder(t *testing.T) {
 	for seed := range uint64(12) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		server := s3fake.Start(t)

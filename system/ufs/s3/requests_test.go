@@ -6,9 +6,14 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/sockets"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
@@ -82,7 +87,7 @@ func TestRequestCounts(t *testing.T) {
 			return s.Mkdir(ctx, strings.Repeat("d/", 511), ufs.Attributes{Mode: 0})
 		}, 0, dfs.InvalidArgument},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			server := s3fake.Start(t)
 			s := openFake(t, server, "s3://bucket")
 
@@ -112,7 +117,9 @@ func TestRequestCounts(t *testing.T) {
 
 // TestKeyLimit checks that the key length limit includes the prefix and is enforced without a
 // request.
-func TestKeyLimit(t *testing.T) {
+func TestKeyLimit(t *testing.T) { testenv.Virtual(t, testKeyLimit) }
+
+func testKeyLimit(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket/pre")
 	long := strings.TrimSuffix(strings.Repeat(strings.Repeat("n", 99)+"/", 11), "/")
@@ -134,7 +141,9 @@ func TestKeyLimit(t *testing.T) {
 
 // TestMarkersHaveNoBody checks that directory markers are sent without a chunked body; see
 // putMarker.
-func TestMarkersHaveNoBody(t *testing.T) {
+func TestMarkersHaveNoBody(t *testing.T) { testenv.Virtual(t, testMarkersHaveNoBody) }
+
+func testMarkersHaveNoBody(t *testing.T) {
 	server := s3fake.Start(t)
 	s := openFake(t, server, "s3://bucket")
 	server.Put("d/o", "content")
@@ -159,5 +168,27 @@ func TestMarkersHaveNoBody(t *testing.T) {
 	}
 	if n := markers.Load(); n < 2 {
 		t.Errorf("%d markers were seen, want those of a mkdir and a rename", n)
+	}
+}
+
+// TestDeadline checks that a server that accepts connections but never responds does not block a
+// caller past its deadline.
+func TestDeadline(t *testing.T) { testenv.Virtual(t, testDeadline) }
+
+func testDeadline(t *testing.T) {
+	silent, err := sockets.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = silent.Close() }()
+
+	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+
+	start := time.Now()
+	_, err = drivers.Open(ctx, host.NewReal(), "s3://bucket", map[string]string{
+		"endpoint": "http://" + silent.Addr().String(), "access_key": "x", "secret_key": "y"})
+	if !dfs.IsKind(err, dfs.DeadlineExceeded) || time.Since(start) > 3*time.Second {
+		t.Errorf("after %v: %v", time.Since(start), err)
 	}
 }

@@ -1,19 +1,31 @@
+//go:build e2e
+
 package s3_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3server"
 )
 
@@ -85,26 +97,6 @@ func TestOpenErrors(t *testing.T) {
 				t.Error("Open returned both a store and an error")
 			}
 		})
-	}
-}
-
-// TestDeadline checks that a server that accepts connections but never responds does not block a
-// caller past its deadline.
-func TestDeadline(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = silent.Close() }()
-
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-
-	start := time.Now()
-	_, err = drivers.Open(ctx, host.NewReal(), "s3://bucket", map[string]string{
-		"endpoint": "http://" + silent.Addr().String(), "access_key": "x", "secret_key": "y"})
-	if !dfs.IsKind(err, dfs.DeadlineExceeded) || time.Since(start) > 3*time.Second {
-		t.Errorf("after %v: %v", time.Since(start), err)
 	}
 }
 
@@ -192,4 +184,129 @@ func TestListBeyondLookAhead(t *testing.T) {
 			t.Errorf("after %q: %d names, want %d", name, len(got), len(want)-after-1)
 		}
 	}
+}
+
+func TestDamagedUploads(t *testing.T) {
+	server := s3server.Start(t)
+	testDamagedUploads(t, server.Bucket(t), server.Options())
+}
+
+// testDamagedUploads checks that a real server rejects data that a proxy has changed, and that the
+// write then sends it again.
+func testDamagedUploads(t *testing.T, bucket string, options map[string]string) {
+	endpoint, err := url.Parse(options["endpoint"])
+	must(t, err)
+
+	var damage atomic.Bool
+	forward := httputil.NewSingleHostReverseProxy(endpoint)
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		body, _ := io.ReadAll(r.Body)
+		if bytes.HasPrefix(body, []byte("xxxx")) && damage.Swap(false) {
+			body[0] = 'y'
+		}
+		r.Body = io.NopCloser(bytes.NewReader(body))
+		forward.ServeHTTP(w, r)
+	}))
+	defer proxy.Close()
+
+	options["endpoint"] = proxy.URL
+	options["part_size"] = fmt.Sprint(5 << 20)
+	s, err := drivers.Open(t.Context(), host.NewReal(), "s3://"+bucket, options)
+	must(t, err)
+
+	for _, size := range []int{10, twoPartsBytes} {
+		damage.Store(true)
+		name := fmt.Sprint(size)
+		must(t, commit(t, s, name, strings.Repeat("x", size), absent))
+		if got := ufstest.Get(t.Context(), t, s, name, 0, 4); string(got) != "xxxx" || damage.Load() {
+			t.Errorf("an object of %d bytes begins with %q", size, got)
+		}
+	}
+}
+
+// TestRenameAfterLateClaim delays the request with which an interrupted rename claimed its target,
+// until the next attempt has looked for that claim or is about to make its own.
+func TestRenameAfterLateClaim(t *testing.T) {
+	server := s3server.Start(t)
+	for _, method := range []string{http.MethodGet, http.MethodPut} {
+		for _, retry := range []ufs.RenameOptions{{Resume: true}, {NoReplace: true, Resume: true}} {
+			interrupted, interrupt := context.WithCancel(t.Context())
+			options := server.Options()
+			options["endpoint"] = delayFirstClaim(t, options["endpoint"], method, interrupt)
+
+			s, err := drivers.Open(t.Context(), host.NewReal(), "s3://"+server.Bucket(t), options)
+			must(t, err)
+			ufstest.Put(t.Context(), t, s, "from/f", []byte("data"))
+
+			if s.Rename(interrupted, "from", "to", ufs.RenameOptions{}) == nil {
+				t.Fatal("the first attempt was not interrupted")
+			}
+			must(t, s.Rename(t.Context(), "from", "to", retry))
+
+			if got := ufstest.Get(t.Context(), t, s, "to/f", 0, 10); string(got) != "data" {
+				t.Errorf("the renamed file holds %q", got)
+			}
+		}
+	}
+}
+
+// delayFirstClaim returns the URL of a proxy that holds the first claim back and calls interrupt.
+// It delivers the claim after the next GET or before the next PUT of that key, as method selects.
+func delayFirstClaim(t *testing.T, endpoint, method string, interrupt func()) string {
+	target, err := url.Parse(endpoint)
+	must(t, err)
+	forward := httputil.NewSingleHostReverseProxy(target)
+
+	var seen atomic.Bool
+	var held atomic.Pointer[http.Request]
+	deliver := func() {
+		if r := held.Swap(nil); r != nil {
+			forward.ServeHTTP(httptest.NewRecorder(), r)
+		}
+	}
+
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case !strings.HasSuffix(r.URL.Path, ufs.TempPrefix+"rename"):
+		case r.Method == http.MethodPut && !seen.Swap(true):
+			body, _ := io.ReadAll(r.Body)
+			claim := r.Clone(t.Context())
+			claim.Body = io.NopCloser(bytes.NewReader(body))
+			held.Store(claim)
+
+			interrupt()
+			<-r.Context().Done()
+			return
+		case r.Method != method:
+		case method == http.MethodPut:
+			deliver()
+		default:
+			defer deliver() // The short response is sent when the handler returns.
+		}
+		forward.ServeHTTP(w, r)
+	}))
+	t.Cleanup(proxy.Close)
+	return proxy.URL
+}
+
+// TestFakeConformance runs the conformance suite against the fake server, with several small page
+// sizes to exercise page boundaries.
+func TestFakeConformance(t *testing.T) {
+	o := ufstest.Options{BigObjectBytes: 13 << 20, NoAttributes: true, NoFileAsDirectory: true, NoProperties: true}
+	for _, keys := range []int{0, 1, 2, 3} {
+		t.Run(fmt.Sprint("pages of ", keys), func(t *testing.T) {
+			ufstest.RunWith(t, testenv.RunVirtual, func(t *testing.T) ufs.Store {
+				server := s3fake.Start(t)
+				server.MaxKeys = keys
+				return openFake(t, server, "s3://bucket/some/pre fix")
+			}, withModel(o))
+		})
+		o.BigObjectBytes = 1 << 20
+	}
+}
+
+// withModel makes the suite compare the store with one in memory.
+func withModel(o ufstest.Options) ufstest.Options {
+	o.Model = func() ufs.Store { return mem.New(host.NewReal()) }
+	return o
 }

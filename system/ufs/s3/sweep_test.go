@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/ufs/objectstore"
@@ -28,7 +29,9 @@ func (h *laterHost) Go(_ string, fn func()) { fn() }
 
 // TestSweep checks that the upload and the hidden object of a crashed writer are removed after a
 // day, and that another program's upload is not.
-func TestSweep(t *testing.T) {
+func TestSweep(t *testing.T) { testenv.Virtual(t, testSweep) }
+
+func testSweep(t *testing.T) {
 	ctx := t.Context()
 	server := s3fake.Start(t)
 	h := &laterHost{Host: host.NewReal()}

@@ -90,8 +90,7 @@ func TestCanceledUploadLeavesNothing(t *testing.T) {
 
 	for name, call := range multipartCalls {
 		for step, isHeld := range steps {
-			t.Run(name+"/"+step, func(t *testing.T) {
-				t.Parallel()
+			testenv.RunVirtual(t, name+"/"+step, func(t *testing.T) {
 				server, s, source := openWithSource(t, host.NewReal())
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
@@ -125,7 +124,7 @@ func TestCanceledUploadLeavesNothing(t *testing.T) {
 // TestSweepAfterFailedAbort checks that a sweep finds the upload of every kind of call.
 func TestSweepAfterFailedAbort(t *testing.T) {
 	for name, call := range multipartCalls {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			h := &laterHost{Host: host.NewReal()} // It runs aborts and sweeps synchronously.
 			server, s, source := openWithSource(t, h)
 			server.Fail(func(r *http.Request) *s3fake.Failure {
@@ -151,6 +150,10 @@ func TestSweepAfterFailedAbort(t *testing.T) {
 
 // TestCompletedUploadLeavesNoRecord checks that every kind of call removes its record.
 func TestCompletedUploadLeavesNoRecord(t *testing.T) {
+	testenv.Virtual(t, testCompletedUploadLeavesNoRecord)
+}
+
+func testCompletedUploadLeavesNoRecord(t *testing.T) {
 	for name, call := range multipartCalls {
 		server, s, source := openWithSource(t, host.NewReal())
 		if err := call(t.Context(), s, source); err != nil || slices.ContainsFunc(server.Keys(), ufs.IsTemporary) {
@@ -175,6 +178,10 @@ func (h *expiringHost) WithTimeout(ctx context.Context, d time.Duration) (contex
 // TestCanceledUploadWithHungRecord checks that an upload is aborted even if the request that writes
 // its record outlasts the cleanup's timeout.
 func TestCanceledUploadWithHungRecord(t *testing.T) {
+	testenv.Virtual(t, testCanceledUploadWithHungRecord)
+}
+
+func testCanceledUploadWithHungRecord(t *testing.T) {
 	h := &expiringHost{Host: host.NewReal()}
 	server, s, source := openWithSource(t, h)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -197,7 +204,9 @@ func TestCanceledUploadWithHungRecord(t *testing.T) {
 }
 
 // TestSweepAfterOutage checks that a sweep finds an upload whose record and abort both failed.
-func TestSweepAfterOutage(t *testing.T) {
+func TestSweepAfterOutage(t *testing.T) { testenv.Virtual(t, testSweepAfterOutage) }
+
+func testSweepAfterOutage(t *testing.T) {
 	for name, call := range multipartCalls {
 		h := &laterHost{Host: host.NewReal()}
 		server, s, source := openWithSource(t, h)

@@ -6,7 +6,6 @@ import (
 	"io"
 	"maps"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/swift"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -47,7 +47,7 @@ const uploadHeader = "X-Object-Meta-Forebay-Upload"
 
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{h: &laterHost{Host: host.NewReal()}, objects: map[string]object{"/bucket/source": {content: "s"}}}
-	server := httptest.NewServer(f)
+	server := testenv.NewHTTPServer(f)
 	t.Cleanup(server.Close)
 
 	var err error
@@ -165,6 +165,10 @@ func isManifest(r *http.Request) bool { return r.URL.Query().Has("multipart-mani
 
 // TestSweepAfterFailedOverwrite checks that the segments of a refused manifest are deleted.
 func TestSweepAfterFailedOverwrite(t *testing.T) {
+	testenv.Virtual(t, testSweepAfterFailedOverwrite)
+}
+
+func testSweepAfterFailedOverwrite(t *testing.T) {
 	f := newFixture(t)
 	ufstest.Put(t.Context(), t, f, "target", []byte("old"))
 	f.failRename(t, isManifest)
@@ -173,7 +177,9 @@ func TestSweepAfterFailedOverwrite(t *testing.T) {
 
 // TestSweepAfterFailedSweep checks that a record outlives a sweep that cannot find out whether the
 // container keeps versions.
-func TestSweepAfterFailedSweep(t *testing.T) {
+func TestSweepAfterFailedSweep(t *testing.T) { testenv.Virtual(t, testSweepAfterFailedSweep) }
+
+func testSweepAfterFailedSweep(t *testing.T) {
 	f := newFixture(t)
 	f.failRename(t, isManifest)
 	f.fail(func(r *http.Request) bool { return r.URL.Path == "/bucket" && !r.URL.Query().Has("prefix") })
@@ -185,7 +191,7 @@ func TestSweepAfterFailedSweep(t *testing.T) {
 // must be deleted, and a late manifest must keep its segments.
 func TestSweepAfterLateRequest(t *testing.T) {
 	for suffix, segments := range map[string]int{"00002": 0, "target": 2} {
-		t.Run(suffix, func(t *testing.T) {
+		testenv.RunVirtual(t, suffix, func(t *testing.T) {
 			f := newFixture(t)
 			ufstest.Put(t.Context(), t, f, "target", []byte("old"))
 			late := map[string]object{}
@@ -209,7 +215,7 @@ func TestSweepAfterLateRequest(t *testing.T) {
 // be deleted if, and only if, its manifest is gone.
 func TestSweepAfterFailedRemoval(t *testing.T) {
 	for suffix, segments := range map[string]int{"00001": 0, "target": 2} {
-		t.Run(suffix, func(t *testing.T) {
+		testenv.RunVirtual(t, suffix, func(t *testing.T) {
 			f := newFixture(t)
 			f.failRemoval(t, suffix)
 			f.checkAfterSweep(t, segments)
@@ -220,6 +226,10 @@ func TestSweepAfterFailedRemoval(t *testing.T) {
 // TestSweepSparesObjectWithNewMetadata checks that an object keeps its segments after another
 // program has replaced its metadata, which names the upload.
 func TestSweepSparesObjectWithNewMetadata(t *testing.T) {
+	testenv.Virtual(t, testSweepSparesObjectWithNewMetadata)
+}
+
+func testSweepSparesObjectWithNewMetadata(t *testing.T) {
 	f := newFixture(t)
 	f.failRemoval(t, "target")
 

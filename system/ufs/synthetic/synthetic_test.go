@@ -6,12 +6,15 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 )
 
 // TestViewsAgree checks that File, Stat, List and ListKeys describe the same tree.
-func TestViewsAgree(t *testing.T) {
+func TestViewsAgree(t *testing.T) { testenv.Virtual(t, testViewsAgree) }
+
+func testViewsAgree(t *testing.T) {
 	for _, spec := range []string{"1", "7", "60000", "2500/flat"} {
 		s, err := Open(spec)
 		if err != nil {

@@ -106,8 +106,13 @@ func Run[T interface {
 	TB
 	Run(string, func(T)) bool
 }](t T, open func(t T) ufs.Store, o Options) {
+	RunWith(t, T.Run, open, o)
+}
+
+// RunWith is like Run, but starts the subtests with run, which can give them virtual time.
+func RunWith[T TB](t T, run func(T, string, func(T)) bool, open func(t T) ufs.Store, o Options) {
 	for _, c := range cases {
-		t.Run(c.name, func(t T) { c.runOn(t, open(t), o) })
+		run(t, c.name, func(t T) { c.runOn(t, open(t), o) })
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // hookFS calls next, if it is set, before the next read or write, and clears it. It is not safe for
@@ -89,6 +90,10 @@ func (r *packRig) advance(d time.Duration) { r.must(r.h.Sleep(r.t.Context(), d))
 // TestSlowUserOfCompactedSegment checks that an operation that delays the removal of a compacted
 // segment causes no further evictions, and that the evictor continues as soon as it ends.
 func TestSlowUserOfCompactedSegment(t *testing.T) {
+	testenv.Virtual(t, testSlowUserOfCompactedSegment)
+}
+
+func testSlowUserOfCompactedSegment(t *testing.T) {
 	var want int
 	withFullTier(t, func(r *packRig, _ *hookFS, _ int) {
 		r.advance(time.Second)
@@ -115,6 +120,10 @@ func TestSlowUserOfCompactedSegment(t *testing.T) {
 // TestHungReaderOfCompactedSegment checks that writers wait for a hung reader only for a bounded
 // time, that the tier counts as stalled, and that it recovers.
 func TestHungReaderOfCompactedSegment(t *testing.T) {
+	testenv.Virtual(t, testHungReaderOfCompactedSegment)
+}
+
+func testHungReaderOfCompactedSegment(t *testing.T) {
 	withFullTier(t, func(r *packRig, fs *hookFS, files int) {
 		fs.next = func() {
 			r.advance(time.Millisecond)

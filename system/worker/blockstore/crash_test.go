@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -53,7 +54,9 @@ func runWorkload(t *testing.T, s *blockstore.Store, acknowledged map[dfs.InodeID
 // TestCrashAtEveryOperation simulates a power loss before each disk operation of a workload,
 // keeping none, some or all of the unsynced data. It checks that acknowledged writes survive, no
 // wrong data is served, and freeing all files leaves no space in use.
-func TestCrashAtEveryOperation(t *testing.T) {
+func TestCrashAtEveryOperation(t *testing.T) { testenv.Virtual(t, testCrashAtEveryOperation) }
+
+func testCrashAtEveryOperation(t *testing.T) {
 	for at := 1; ; at++ {
 		memory := vfs.NewCrashableMem()
 		acknowledged := map[dfs.InodeID]bool{}
@@ -124,7 +127,9 @@ func TestCrashAtEveryOperation(t *testing.T) {
 // TestDamageAnywhere corrupts or truncates a random data or meta file and restarts the store. It
 // checks that no wrong data is served, other files are intact, and Check counts the pages that it
 // drops.
-func TestDamageAnywhere(t *testing.T) {
+func TestDamageAnywhere(t *testing.T) { testenv.Virtual(t, testDamageAnywhere) }
+
+func testDamageAnywhere(t *testing.T) {
 	for seed := range uint64(60) {
 		random := rand.New(rand.NewPCG(seed, 21))
 		fs := vfs.NewMem()

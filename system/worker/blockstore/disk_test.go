@@ -13,6 +13,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -78,7 +79,9 @@ func pairName(inode dfs.InodeID) string { return fmt.Sprintf("%016x-", uint64(in
 
 // TestFailedDisk checks that a tier whose disk fails every operation is taken out of service within
 // a few requests, that its blocks are reported as removed, and that the other tier takes over.
-func TestFailedDisk(t *testing.T) {
+func TestFailedDisk(t *testing.T) { testenv.Virtual(t, testFailedDisk) }
+
+func testFailedDisk(t *testing.T) {
 	var disk faultyDisk
 	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20, 20))
 	r := ref(1, 2*mib, 2*mib)
@@ -122,7 +125,9 @@ func TestFailedDisk(t *testing.T) {
 
 // TestOneBadFile checks that repeated I/O errors in one file do not fail the tier. A persisted page
 // is dropped and can be refilled; an unpersisted page is kept.
-func TestOneBadFile(t *testing.T) {
+func TestOneBadFile(t *testing.T) { testenv.Virtual(t, testOneBadFile) }
+
+func testOneBadFile(t *testing.T) {
 	var disk faultyDisk
 	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(40))
 	cached := ref(1, 2*mib, 2*mib)
@@ -189,7 +194,7 @@ func TestFailedWrites(t *testing.T) {
 		{"directory", []errorfs.OpKind{errorfs.OpMkdirAll}, "/MEM/", false},
 		{"data of a write through", []errorfs.OpKind{errorfs.OpFileWriteAt}, ".data", true},
 	} {
-		t.Run(test.name, func(t *testing.T) {
+		testenv.RunVirtual(t, test.name, func(t *testing.T) {
 			var disk faultyDisk
 			s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20))
 			r := ref(1, 3*mib, 2*mib)
@@ -219,23 +224,23 @@ func TestCannotErase(t *testing.T) {
 	for _, test := range []struct {
 		name string
 		kind errorfs.OpKind
-		free func(s *blockstore.Store)
+		free func(*testing.T, *blockstore.Store)
 	}{
-		{"records", errorfs.OpFileWriteAt, func(s *blockstore.Store) {
+		{"records", errorfs.OpFileWriteAt, func(t *testing.T, s *blockstore.Store) {
 			// Rewriting one of two blocks erases that block's records but keeps the meta file.
 			w, err := s.NewWriter(*ref(1, 0, mib))
 			must(t, err)
 			defer w.Abort()
 			_ = w.Append(t.Context(), 0, content(1, 0, mib))
 		}},
-		{"pair", errorfs.OpRemove, func(s *blockstore.Store) { s.Free(1, 0) }},
+		{"pair", errorfs.OpRemove, func(_ *testing.T, s *blockstore.Store) { s.Free(1, 0) }},
 	} {
-		t.Run(test.name, func(t *testing.T) {
+		testenv.RunVirtual(t, test.name, func(t *testing.T) {
 			var disk faultyDisk
 			s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20))
 			fill(t, s, ref(1, 2*mib, mib), 0, 2*mib)
 			disk.set(failing(syscall.EIO, ".meta", test.kind))
-			test.free(s)
+			test.free(t, s)
 			if !s.Tiers()[0].Failed {
 				t.Error("the tier was not marked as failed")
 			}
@@ -245,7 +250,9 @@ func TestCannotErase(t *testing.T) {
 
 // TestFullDisk checks that ENOSPC and EDQUOT make fills fail and writes return NoSpace, without
 // failing the tier or losing data.
-func TestFullDisk(t *testing.T) {
+func TestFullDisk(t *testing.T) { testenv.Virtual(t, testFullDisk) }
+
+func testFullDisk(t *testing.T) {
 	for _, errno := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 		var disk faultyDisk
 		s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(60))
@@ -276,7 +283,9 @@ func TestFullDisk(t *testing.T) {
 }
 
 // TestReadOnlyDisk checks that a tier stops accepting writes after the first EROFS.
-func TestReadOnlyDisk(t *testing.T) {
+func TestReadOnlyDisk(t *testing.T) { testenv.Virtual(t, testReadOnlyDisk) }
+
+func testReadOnlyDisk(t *testing.T) {
 	var disk faultyDisk
 	s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(20, 20))
 	disk.set(failing(syscall.EROFS, "/MEM", errorfs.OpFileWriteAt, errorfs.OpCreate, errorfs.OpMkdirAll))
@@ -291,7 +300,9 @@ func TestReadOnlyDisk(t *testing.T) {
 
 // TestRecoverBesideBadFile checks that recovery skips an unreadable meta file without removing it,
 // and recovers its pages at a later start.
-func TestRecoverBesideBadFile(t *testing.T) {
+func TestRecoverBesideBadFile(t *testing.T) { testenv.Virtual(t, testRecoverBesideBadFile) }
+
+func testRecoverBesideBadFile(t *testing.T) {
 	memory := vfs.NewMem()
 	s := open(t, newNode(memory), tiers(40))
 	for inode := dfs.InodeID(1); inode <= 6; inode++ {
@@ -341,7 +352,9 @@ func TestRecoverBesideBadFile(t *testing.T) {
 
 // TestOpenBesideFailedTier checks that a tier that cannot be listed is marked as failed, and that
 // Open fails only if all tiers are.
-func TestOpenBesideFailedTier(t *testing.T) {
+func TestOpenBesideFailedTier(t *testing.T) { testenv.Virtual(t, testOpenBesideFailedTier) }
+
+func testOpenBesideFailedTier(t *testing.T) {
 	for _, test := range []struct {
 		part   string
 		fails  int // number of failed tiers
@@ -373,7 +386,9 @@ func TestOpenBesideFailedTier(t *testing.T) {
 
 // TestSurvivesEveryFailure fails each disk operation of a workload in turn. It checks that nothing
 // hangs or panics, no wrong data is served, no acknowledged write is lost and no space leaks.
-func TestSurvivesEveryFailure(t *testing.T) {
+func TestSurvivesEveryFailure(t *testing.T) { testenv.Virtual(t, testSurvivesEveryFailure) }
+
+func testSurvivesEveryFailure(t *testing.T) {
 	for _, errno := range []error{syscall.EIO, syscall.ENOSPC} {
 		for at := 0; ; at++ {
 			var disk faultyDisk
@@ -460,7 +475,9 @@ func TestSurvivesEveryFailure(t *testing.T) {
 
 // TestMisread checks that a transient checksum mismatch is retried rather than treated as
 // corruption.
-func TestMisread(t *testing.T) {
+func TestMisread(t *testing.T) { testenv.Virtual(t, testMisread) }
+
+func testMisread(t *testing.T) {
 	const at = 1*mib + 70_000
 	for _, persisted := range []bool{false, true} {
 		var disk faultyDisk

@@ -10,11 +10,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestFileLockIsFreed checks that canceled waiters do not affect a file lock's holder and that the
 // last user frees the lock.
-func TestFileLockIsFreed(t *testing.T) {
+func TestFileLockIsFreed(t *testing.T) { testenv.Virtual(t, testFileLockIsFreed) }
+
+func testFileLockIsFreed(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	f := &file{}
 	ended, cancel := context.WithCancel(t.Context())
@@ -33,7 +36,9 @@ func TestFileLockIsFreed(t *testing.T) {
 }
 
 // TestPairPath checks the names of backing files, which are part of the disk format.
-func TestPairPath(t *testing.T) {
+func TestPairPath(t *testing.T) { testenv.Virtual(t, testPairPath) }
+
+func testPairPath(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	got := s.disk.pairPath(0, dfs.FileVersion{Inode: 0xabc0d01, Version: 0x1f})
 	if want := s.disk.subdirPath(0, 0x0c) + "/000000000abc0d01-0000001f"; got != want {
@@ -42,7 +47,9 @@ func TestPairPath(t *testing.T) {
 }
 
 // TestFileLockExcludes checks mutual exclusion while the lock is repeatedly freed and reallocated.
-func TestFileLockExcludes(t *testing.T) {
+func TestFileLockExcludes(t *testing.T) { testenv.Virtual(t, testFileLockExcludes) }
+
+func testFileLockExcludes(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	f := &file{}
 	var holders atomic.Int32

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPagesTileTheFile checks that pages cover a file without gaps, never cross blocks, and have
@@ -204,7 +205,9 @@ func (f syncedFile) Sync() error {
 // TestErasureIsSynced checks that committing unpersisted data on one tier also syncs the file's
 // meta file on the other tiers, so that a crash cannot bring back erased blocks of an earlier write
 // attempt. It also checks that the commit fails if that sync fails.
-func TestErasureIsSynced(t *testing.T) {
+func TestErasureIsSynced(t *testing.T) { testenv.Virtual(t, testErasureIsSynced) }
+
+func testErasureIsSynced(t *testing.T) {
 	for _, broken := range []bool{false, true} {
 		fs := &syncCountingFS{FS: vfs.NewMem(), below: "/SSD"}
 		s := openStore(t, fs, 64<<20, 64<<20)

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -34,7 +35,9 @@ func TestRefLimits(t *testing.T) {
 }
 
 // TestHostileAppend checks that appends at extreme offsets are rejected without failing the tier.
-func TestHostileAppend(t *testing.T) {
+func TestHostileAppend(t *testing.T) { testenv.Virtual(t, testHostileAppend) }
+
+func testHostileAppend(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(20))
 	for _, blockSize := range []int64{1, 1000, mib, 1 << 40} {
 		for _, offset := range []int64{
@@ -63,64 +66,68 @@ func FuzzAppend(f *testing.F) {
 	f.Add(int64(math.MaxInt64), int64(5), uint16(10), int64(70), uint16(10), false)
 
 	f.Fuzz(func(t *testing.T, blockSize, at1 int64, n1 uint16, at2 int64, n2 uint16, commit bool) {
-		if blockSize > 0 && blockSize < 500 {
-			blockSize += 500 // Smaller blocks only slow the test down.
-		}
+		testenv.Virtual(t, func(t *testing.T) { fuzzAppend(t, blockSize, at1, n1, at2, n2, commit) })
+	})
+}
 
-		cfg := tiers(20)
-		cfg.Tiers[0].Dir = t.TempDir() // The offsets need sparse files, which vfs.MemFS lacks.
-		s := open(t, newNode(vfs.Default), cfg)
-		r := ref(1, 0, blockSize)
-		w, err := s.NewWriter(*r)
-		if err != nil {
-			return
-		}
-		defer w.Abort()
+func fuzzAppend(t *testing.T, blockSize, at1 int64, n1 uint16, at2 int64, n2 uint16, commit bool) {
+	if blockSize > 0 && blockSize < 500 {
+		blockSize += 500 // Smaller blocks only slow the test down.
+	}
 
-		taken := int64(0)
-		for _, c := range []struct {
-			at int64
-			n  uint16
-		}{{at1, n1}, {at2, n2}} {
-			if c.at >= 0 && c.at < math.MaxInt64-1<<20 {
-				// Larger offsets would overflow in the content function.
-				if w.Append(t.Context(), c.at, content(1, c.at, int64(c.n))) == nil {
-					taken = w.Length()
-				}
-			} else if err := w.Append(t.Context(), c.at, make([]byte, c.n)); err == nil {
-				t.Errorf("a chunk at %d was accepted", c.at)
+	cfg := tiers(20)
+	cfg.Tiers[0].Dir = t.TempDir() // The offsets need sparse files, which vfs.MemFS lacks.
+	s := open(t, newNode(vfs.Default), cfg)
+	r := ref(1, 0, blockSize)
+	w, err := s.NewWriter(*r)
+	if err != nil {
+		return
+	}
+	defer w.Abort()
+
+	taken := int64(0)
+	for _, c := range []struct {
+		at int64
+		n  uint16
+	}{{at1, n1}, {at2, n2}} {
+		if c.at >= 0 && c.at < math.MaxInt64-1<<20 {
+			// Larger offsets would overflow in the content function.
+			if w.Append(t.Context(), c.at, content(1, c.at, int64(c.n))) == nil {
+				taken = w.Length()
 			}
+		} else if err := w.Append(t.Context(), c.at, make([]byte, c.n)); err == nil {
+			t.Errorf("a chunk at %d was accepted", c.at)
 		}
+	}
 
-		if commit && taken < 1<<40 {
-			if _, err := w.Commit(t.Context(), true); err == nil && taken > 0 {
-				r.Length = taken
-				for _, at := range []int64{at1, at2} {
-					if at >= 0 && at < taken {
-						start, end := r.PageSpan(at)
-						p := make([]byte, end-start)
-						if _, hit, err := s.Read(t.Context(), r, start, p); err != nil ||
-							(hit && !bytes.Equal(p, content(1, start, end-start))) {
-							t.Errorf("read at %d: %v, %v", start, hit, err)
-						}
+	if commit && taken < 1<<40 {
+		if _, err := w.Commit(t.Context(), true); err == nil && taken > 0 {
+			r.Length = taken
+			for _, at := range []int64{at1, at2} {
+				if at >= 0 && at < taken {
+					start, end := r.PageSpan(at)
+					p := make([]byte, end-start)
+					if _, hit, err := s.Read(t.Context(), r, start, p); err != nil ||
+						(hit && !bytes.Equal(p, content(1, start, end-start))) {
+						t.Errorf("read at %d: %v, %v", start, hit, err)
 					}
 				}
 			}
 		}
+	}
 
-		w.Abort()
-		s.Free(1, 0)
-		if ti := s.Tiers()[0]; ti.Failed || ti.UsedBytes != 0 {
-			t.Errorf("the tier: %v", ti)
-		}
-	})
+	w.Abort()
+	s.Free(1, 0)
+	if ti := s.Tiers()[0]; ti.Failed || ti.UsedBytes != 0 {
+		t.Errorf("the tier: %v", ti)
+	}
 }
 
 // TestWrongLength checks that reading an unpersisted file through a reference with a wrong length
 // never makes its last page fail verification, which would drop the only copy.
 func TestWrongLength(t *testing.T) {
 	for _, delta := range []int64{-200_000, -65536, -1, 1, 100, 65536, mib, 10 * mib} {
-		t.Run(fmt.Sprint(delta), func(t *testing.T) {
+		testenv.RunVirtual(t, fmt.Sprint(delta), func(t *testing.T) {
 			fs := vfs.NewMem()
 			s := open(t, newNode(fs), tiers(100))
 			r := ref(1, 2*mib+mib/2+33, 2*mib)
@@ -167,7 +174,9 @@ func TestWrongLength(t *testing.T) {
 
 // TestSpill checks that a block that outgrows the fastest tier during a write moves to the next
 // tier.
-func TestSpill(t *testing.T) {
+func TestSpill(t *testing.T) { testenv.Virtual(t, testSpill) }
+
+func testSpill(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, newNode(fs), tiers(2, 40))
 	r := ref(1, 9*mib+5, 8*mib)
@@ -207,7 +216,9 @@ func TestSpill(t *testing.T) {
 
 // TestSpillIsNotRecorded checks that a crash before Commit leaves nothing of a write, even if its
 // block was already moved to a slower tier.
-func TestSpillIsNotRecorded(t *testing.T) {
+func TestSpillIsNotRecorded(t *testing.T) { testenv.Virtual(t, testSpillIsNotRecorded) }
+
+func testSpillIsNotRecorded(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, newNode(fs), tiers(2, 40))
 	r := ref(1, 6*mib, 8*mib)
@@ -235,48 +246,54 @@ func FuzzMeta(f *testing.F) {
 	f.Add(28, []byte{3}, 40, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f})
 
 	f.Fuzz(func(t *testing.T, at1 int, change1 []byte, at2 int, change2 []byte) {
-		fs := vfs.NewMem()
-		s := open(t, newNode(fs), tiers(20))
-		r := ref(1, mib+500, 300_000)
-		fill(t, s, r, 0, r.Length)
-		s.Close()
-
-		for _, name := range files(fs) {
-			if name[len(name)-5:] != ".meta" {
-				continue
-			}
-
-			file, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
-			must(t, err)
-
-			for _, c := range []struct {
-				at int
-				b  []byte
-			}{{at1, change1}, {at2, change2}} {
-				if len(c.b) > 0 {
-					_, err = file.WriteAt(c.b, int64(uint(c.at)%8192))
-					must(t, err)
-				}
-			}
-			must(t, file.Close())
-		}
-
-		s = open(t, newNode(fs), tiers(20))
-		readable(t, s, r)
-		if used := s.Tiers()[0].UsedBytes; used < 0 || used > 2*mib {
-			t.Errorf("%d bytes used", used)
-		}
-
-		s.Free(1, 0)
-		if used := s.Tiers()[0].UsedBytes; used != 0 {
-			t.Errorf("%d bytes used after Free", used)
-		}
+		testenv.Virtual(t, func(t *testing.T) { fuzzMeta(t, at1, change1, at2, change2) })
 	})
+}
+
+func fuzzMeta(t *testing.T, at1 int, change1 []byte, at2 int, change2 []byte) {
+	fs := vfs.NewMem()
+	s := open(t, newNode(fs), tiers(20))
+	r := ref(1, mib+500, 300_000)
+	fill(t, s, r, 0, r.Length)
+	s.Close()
+
+	for _, name := range files(fs) {
+		if name[len(name)-5:] != ".meta" {
+			continue
+		}
+
+		file, err := fs.OpenReadWrite(name, vfs.WriteCategoryUnspecified)
+		must(t, err)
+
+		for _, c := range []struct {
+			at int
+			b  []byte
+		}{{at1, change1}, {at2, change2}} {
+			if len(c.b) > 0 {
+				_, err = file.WriteAt(c.b, int64(uint(c.at)%8192))
+				must(t, err)
+			}
+		}
+		must(t, file.Close())
+	}
+
+	s = open(t, newNode(fs), tiers(20))
+	readable(t, s, r)
+	if used := s.Tiers()[0].UsedBytes; used < 0 || used > 2*mib {
+		t.Errorf("%d bytes used", used)
+	}
+
+	s.Free(1, 0)
+	if used := s.Tiers()[0].UsedBytes; used != 0 {
+		t.Errorf("%d bytes used after Free", used)
+	}
 }
 
 // TestShorterAttempt checks that rewriting a version with shorter content keeps its short last page
 // and drops the blocks beyond it.
-func TestShorterAttempt(t *testing.T) {
+func TestShorterAttempt(t *testing.T) { testenv.Virtual(t, testShorterAttempt) }
+
+func testShorterAttempt(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(40))
 	long, short := ref(1, 9*mib+7, 2*mib), ref(1, 3*mib+100, 2*mib)
 	for _, r := range []*blockstore.Ref{long, short} {

@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/eviction"
 )
@@ -421,18 +422,17 @@ func TestModel(t *testing.T) {
 
 // TestConcurrentOperations runs all operations concurrently on four files, mainly for the race
 // detector. It checks that no page is bad and that no space or files leak.
-func TestConcurrentOperations(t *testing.T) {
+func TestConcurrentOperations(t *testing.T) { testenv.Virtual(t, testConcurrentOperations) }
+
+func testConcurrentOperations(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, host.Host(newNode(fs)), tiers(1, 2))
-	ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
-	defer cancel()
-
 	bg := t.Context()
 	var wg sync.WaitGroup
 	for g := range uint64(6) {
 		wg.Go(func() {
 			r := rand.New(rand.NewPCG(g, 5))
-			for ctx.Err() == nil {
+			for range 1500 {
 				rf := ref(dfs.InodeID(1+r.IntN(4)), 5*modelBlock+77, modelBlock)
 				start, end := rf.PageSpan(r.Int64N(rf.Length))
 				switch r.IntN(15) {

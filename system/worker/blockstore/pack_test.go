@@ -24,6 +24,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/packed"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/eviction"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -224,7 +225,9 @@ func (r *packRig) checkAccounts() {
 }
 
 // TestPackedFootprint checks inodes and space, and that freed files return their space.
-func TestPackedFootprint(t *testing.T) {
+func TestPackedFootprint(t *testing.T) { testenv.Virtual(t, testPackedFootprint) }
+
+func testPackedFootprint(t *testing.T) {
 	const files = 5000
 	r := newPackRig(t, 256<<20)
 	r.inVirtualTime(func() { // A pause between the frees would let compaction begin early.
@@ -249,7 +252,9 @@ func TestPackedFootprint(t *testing.T) {
 
 // TestHolesSpareCompaction checks that larger files return their space at once and without copies,
 // and that a restart counts the same space.
-func TestHolesSpareCompaction(t *testing.T) {
+func TestHolesSpareCompaction(t *testing.T) { testenv.Virtual(t, testHolesSpareCompaction) }
+
+func testHolesSpareCompaction(t *testing.T) {
 	const files = 100
 	r := newPackRig(t, 1<<30)
 	r.length = func(int) int64 { return 100_000 }
@@ -278,7 +283,9 @@ func TestHolesSpareCompaction(t *testing.T) {
 
 // TestPackedChurn reads five times the capacity with each policy. It checks the write amplification
 // and the disk space, that most of the tier holds live data, and that pinned files stay.
-func TestPackedChurn(t *testing.T) {
+func TestPackedChurn(t *testing.T) { testenv.Virtual(t, testPackedChurn) }
+
+func testPackedChurn(t *testing.T) {
 	const capacity, files, pinned = 8 << 20, 10_000, 100
 	for _, policy := range eviction.Names() {
 		r := newPackRig(t, capacity)
@@ -316,7 +323,9 @@ func TestPackedChurn(t *testing.T) {
 
 // TestDamagedSegments checks that damage costs only the files of that segment, and no unpersisted
 // one.
-func TestDamagedSegments(t *testing.T) {
+func TestDamagedSegments(t *testing.T) { testenv.Virtual(t, testDamagedSegments) }
+
+func testDamagedSegments(t *testing.T) {
 	const files, perSegment = 500, 63
 	rewrite := func(change func(b []byte) []byte) func([]string) error {
 		return func(names []string) error {
@@ -353,7 +362,9 @@ func TestDamagedSegments(t *testing.T) {
 }
 
 // TestFreeRevokesLocation checks that a short-circuit reader cannot go on reading a freed file.
-func TestFreeRevokesLocation(t *testing.T) {
+func TestFreeRevokesLocation(t *testing.T) { testenv.Virtual(t, testFreeRevokesLocation) }
+
+func testFreeRevokesLocation(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	r.fill(0, 10)
 	extent, _ := r.Locate(r.ref(3), 0)
@@ -371,7 +382,9 @@ func TestFreeRevokesLocation(t *testing.T) {
 }
 
 // TestScrubPacked checks that the scrubber and Check drop damaged files without a read.
-func TestScrubPacked(t *testing.T) {
+func TestScrubPacked(t *testing.T) { testenv.Virtual(t, testScrubPacked) }
+
+func testScrubPacked(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	r.fill(0, 10)
 	r.must(os.Truncate(r.segmentFiles(recordsSuffix)[0], 7*packed.RecordBytes(4096)))
@@ -386,7 +399,9 @@ func TestScrubPacked(t *testing.T) {
 }
 
 // TestPackedOncePersisted checks that written files end up in segments, with their pins.
-func TestPackedOncePersisted(t *testing.T) {
+func TestPackedOncePersisted(t *testing.T) { testenv.Virtual(t, testPackedOncePersisted) }
+
+func testPackedOncePersisted(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	r.must(r.write(0, r.content(0), true))
 	r.must(r.write(1, r.content(1), false))
@@ -403,7 +418,9 @@ func TestPackedOncePersisted(t *testing.T) {
 }
 
 // TestRewriteOfPackedFile checks that a power loss does not bring back an earlier attempt.
-func TestRewriteOfPackedFile(t *testing.T) {
+func TestRewriteOfPackedFile(t *testing.T) { testenv.Virtual(t, testRewriteOfPackedFile) }
+
+func testRewriteOfPackedFile(t *testing.T) {
 	r := newPackRig(t, 16<<20)
 	memory := vfs.NewCrashableMem()
 	r.fs = memory
@@ -423,7 +440,9 @@ func TestRewriteOfPackedFile(t *testing.T) {
 }
 
 // TestFreeNewer checks that no record with a reusable ID stays on disk, even a dead one.
-func TestFreeNewer(t *testing.T) {
+func TestFreeNewer(t *testing.T) { testenv.Virtual(t, testFreeNewer) }
+
+func testFreeNewer(t *testing.T) {
 	r := newPackRig(t, 1<<30).restart()
 	r.fill(0, 20)
 	r.Free(20, 0)
@@ -456,7 +475,9 @@ func (b blockedFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, o ...vfs.
 
 // TestServeWhileLoading checks that a store serves before it has read all indexes, and that no
 // command is lost meanwhile.
-func TestServeWhileLoading(t *testing.T) {
+func TestServeWhileLoading(t *testing.T) { testenv.Virtual(t, testServeWhileLoading) }
+
+func testServeWhileLoading(t *testing.T) {
 	const files = 500
 	r := newPackRig(t, 16<<20).restart()
 	r.fill(0, files)
@@ -482,7 +503,9 @@ func TestServeWhileLoading(t *testing.T) {
 }
 
 // TestRewriteWhileLoading checks that an earlier attempt that was not loaded yet does not return.
-func TestRewriteWhileLoading(t *testing.T) {
+func TestRewriteWhileLoading(t *testing.T) { testenv.Virtual(t, testRewriteWhileLoading) }
+
+func testRewriteWhileLoading(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	r.fill(1, 300)
 	r.must(r.write(0, make([]byte, 4096), true))
@@ -501,7 +524,9 @@ func TestRewriteWhileLoading(t *testing.T) {
 }
 
 // TestEvictSegment checks what the evictor does for starved writers.
-func TestEvictSegment(t *testing.T) {
+func TestEvictSegment(t *testing.T) { testenv.Virtual(t, testEvictSegment) }
+
+func testEvictSegment(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	r.fill(0, 500)
 	r.Free(1, 0)
@@ -516,7 +541,9 @@ func TestEvictSegment(t *testing.T) {
 }
 
 // TestLoweredCapacity checks that a tier shrinks although a large segment has pinned files.
-func TestLoweredCapacity(t *testing.T) {
+func TestLoweredCapacity(t *testing.T) { testenv.Virtual(t, testLoweredCapacity) }
+
+func testLoweredCapacity(t *testing.T) {
 	r := newPackRig(t, 1<<30).restart()
 	r.fill(0, 2000)
 	r.pin(0, true)
@@ -528,7 +555,9 @@ func TestLoweredCapacity(t *testing.T) {
 }
 
 // TestPackedVersionsAreBounded checks that a file that is rewritten often keeps its last versions.
-func TestPackedVersionsAreBounded(t *testing.T) {
+func TestPackedVersionsAreBounded(t *testing.T) { testenv.Virtual(t, testPackedVersionsAreBounded) }
+
+func testPackedVersionsAreBounded(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	ref := r.ref(0)
 	for range 3 * maxPackedVersions {
@@ -543,7 +572,9 @@ func TestPackedVersionsAreBounded(t *testing.T) {
 }
 
 // TestPackedConcurrently runs all operations at once on two full tiers, across restarts.
-func TestPackedConcurrently(t *testing.T) {
+func TestPackedConcurrently(t *testing.T) { testenv.Virtual(t, testPackedConcurrently) }
+
+func testPackedConcurrently(t *testing.T) {
 	const files = 600
 	r := newPackRig(t, 2<<20, 4<<20)
 	r.config.FillWait, r.config.WriteWait = time.Millisecond, time.Millisecond
@@ -637,7 +668,9 @@ func fillTiny(t testing.TB, files int) (r *packRig, bytesPerFile float64) {
 	return r, (heap() - before) / float64(files)
 }
 
-func TestMemoryPerPackedFile(t *testing.T) {
+func TestMemoryPerPackedFile(t *testing.T) { testenv.Virtual(t, testMemoryPerPackedFile) }
+
+func testMemoryPerPackedFile(t *testing.T) {
 	if _, bytes := fillTiny(t, 100_000); bytes > 130 {
 		t.Errorf("%.0f bytes for each file", bytes)
 	}

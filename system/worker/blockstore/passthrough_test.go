@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -55,7 +56,9 @@ func checkUnchanged(t *testing.T, f *os.File, r *blockstore.Ref) {
 
 // TestPassthrough checks that a data file in passthrough is neither evicted nor modified, and that
 // the store can modify and evict the file again once it is unlocked.
-func TestPassthrough(t *testing.T) {
+func TestPassthrough(t *testing.T) { testenv.Virtual(t, testPassthrough) }
+
+func testPassthrough(t *testing.T) {
 	s := realDiskStore(t, 32)
 	r := ref(1, 9*mib+5, 4*mib)
 	fill(t, s, r, 0, r.Length)
@@ -110,7 +113,7 @@ func TestPassthroughFreed(t *testing.T) {
 		"freed":   func(s *blockstore.Store, r *blockstore.Ref) { s.Free(r.File.Inode, 0) },
 		"adopted": func(s *blockstore.Store, r *blockstore.Ref) { s.ReleaseForAdoption(r.File) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			s := realDiskStore(t, 64)
 			r := ref(1, 5*mib+5, 4*mib)
 			fill(t, s, r, 0, r.Length)
@@ -148,7 +151,9 @@ func TestPassthroughFreed(t *testing.T) {
 
 // TestPassthroughDenied checks that passthrough is granted only for complete, persisted files and
 // for at most half of a tier.
-func TestPassthroughDenied(t *testing.T) {
+func TestPassthroughDenied(t *testing.T) { testenv.Virtual(t, testPassthroughDenied) }
+
+func testPassthroughDenied(t *testing.T) {
 	s := realDiskStore(t, 32)
 	part, limit := ref(1, 3*mib, 4*mib), ref(2, 12*mib, 4*mib)
 	fill(t, s, part, 0, 2*mib)
@@ -190,7 +195,9 @@ type grant struct {
 
 // TestPassthroughRandom checks, under random operations, that files in passthrough keep their
 // content, stay cached unless freed, and never exceed half of the tier.
-func TestPassthroughRandom(t *testing.T) {
+func TestPassthroughRandom(t *testing.T) { testenv.Virtual(t, testPassthroughRandom) }
+
+func testPassthroughRandom(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -279,7 +286,9 @@ func TestPassthroughRandom(t *testing.T) {
 }
 
 // TestReaderCannotAdopt checks that no lock that a short-circuit reader can take counts as a claim.
-func TestReaderCannotAdopt(t *testing.T) {
+func TestReaderCannotAdopt(t *testing.T) { testenv.Virtual(t, testReaderCannotAdopt) }
+
+func testReaderCannotAdopt(t *testing.T) {
 	s := realDiskStore(t, 32)
 	r := ref(1, mib, mib)
 	fill(t, s, r, 0, r.Length)

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestMoveLimiter checks how many bytes moveLimiter admits in 100 seconds, including for blocks
@@ -66,7 +68,9 @@ func onSlowTier(t *testing.T) (*Store, *Ref) {
 
 // TestPromotionDeferred checks that a hot block that cannot be moved is not charged to the rate
 // limit, and is promoted once it can be.
-func TestPromotionDeferred(t *testing.T) {
+func TestPromotionDeferred(t *testing.T) { testenv.Virtual(t, testPromotionDeferred) }
+
+func testPromotionDeferred(t *testing.T) {
 	for name, hold := range map[string]func(f *file, n int){
 		"being read":     func(f *file, n int) { f.blocks.get(0).refs = n },
 		"in passthrough": func(f *file, n int) { f.pairs[1].passthroughGrants = n },
@@ -99,7 +103,9 @@ func TestPromotionDeferred(t *testing.T) {
 }
 
 // TestPromoteUnknownBlocks checks that references to uncached blocks cause no promotion.
-func TestPromoteUnknownBlocks(t *testing.T) {
+func TestPromoteUnknownBlocks(t *testing.T) { testenv.Virtual(t, testPromoteUnknownBlocks) }
+
+func testPromoteUnknownBlocks(t *testing.T) {
 	s, ref := onSlowTier(t)
 	otherBlocks := *ref
 	otherBlocks.BlockSize *= 2
@@ -113,7 +119,9 @@ func TestPromoteUnknownBlocks(t *testing.T) {
 }
 
 // TestPromotionWithoutDemotion checks that disabling demotion does not disable promotion.
-func TestPromotionWithoutDemotion(t *testing.T) {
+func TestPromotionWithoutDemotion(t *testing.T) { testenv.Virtual(t, testPromotionWithoutDemotion) }
+
+func testPromotionWithoutDemotion(t *testing.T) {
 	s, ref := onSlowTier(t)
 	s.index.mu.Lock()
 	s.config.DemoteBytesPerSecond = -1

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -63,6 +64,10 @@ func (s *Store) fileOf(inode dfs.InodeID) *file {
 // TestCancelledCommitKeepsTheTier checks that a commit that times out waiting for the file's lock
 // does not fail the tier.
 func TestCancelledCommitKeepsTheTier(t *testing.T) {
+	testenv.Virtual(t, testCancelledCommitKeepsTheTier)
+}
+
+func testCancelledCommitKeepsTheTier(t *testing.T) {
 	for _, persisted := range []bool{true, false} {
 		s := openStore(t, vfs.NewMem(), 16<<20)
 		ref := smallRef(1, dfs.PageSizeBytes)
@@ -101,6 +106,10 @@ func TestCancelledCommitKeepsTheTier(t *testing.T) {
 // TestFailedCommitDoesNotPersist checks that a failed commit of persisted data does not make
 // existing unpersisted data evictable.
 func TestFailedCommitDoesNotPersist(t *testing.T) {
+	testenv.Virtual(t, testFailedCommitDoesNotPersist)
+}
+
+func testFailedCommitDoesNotPersist(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	ref := *smallRef(1, 8*dfs.PageSizeBytes)
 	write := func(ctx context.Context, offset int64, persisted bool, unlock func()) error {
@@ -139,7 +148,9 @@ func TestFailedCommitDoesNotPersist(t *testing.T) {
 
 // TestSpaceFreedBeforeWait checks that waitForSpace notices space freed after the failed
 // reservation but before the wait.
-func TestSpaceFreedBeforeWait(t *testing.T) {
+func TestSpaceFreedBeforeWait(t *testing.T) { testenv.Virtual(t, testSpaceFreedBeforeWait) }
+
+func testSpaceFreedBeforeWait(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 4<<20)
 	if !s.tiers[0].Reserve(4 << 20) {
 		t.Fatal("cannot reserve space on an empty tier")
@@ -166,7 +177,9 @@ func TestSpaceFreedBeforeWait(t *testing.T) {
 
 // TestConcurrentUnrefPair checks that a file's data and meta files are removed when Free and
 // SetPinned drop the last references to them concurrently.
-func TestConcurrentUnrefPair(t *testing.T) {
+func TestConcurrentUnrefPair(t *testing.T) { testenv.Virtual(t, testConcurrentUnrefPair) }
+
+func testConcurrentUnrefPair(t *testing.T) {
 	fs := vfs.NewMem()
 	s := openStore(t, fs, 64<<20)
 	for inode := dfs.InodeID(1); inode <= 300; inode++ {
@@ -228,7 +241,9 @@ func (f fullDiskFile) WriteAt(p []byte, at int64) (int, error) {
 
 // TestPinnedDuringDemotion checks that a block selected for eviction is not dropped if it is pinned
 // while its move to a slower tier is failing.
-func TestPinnedDuringDemotion(t *testing.T) {
+func TestPinnedDuringDemotion(t *testing.T) { testenv.Virtual(t, testPinnedDuringDemotion) }
+
+func testPinnedDuringDemotion(t *testing.T) {
 	fs := &fullDiskFS{FS: vfs.NewMem(), entered: make(chan struct{}), proceed: make(chan struct{})}
 	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
@@ -256,7 +271,9 @@ func TestPinnedDuringDemotion(t *testing.T) {
 
 // TestMoveToFullDisk checks that an evicted block is dropped if its move to a slower tier fails,
 // and that no space leaks on the slower tier.
-func TestMoveToFullDisk(t *testing.T) {
+func TestMoveToFullDisk(t *testing.T) { testenv.Virtual(t, testMoveToFullDisk) }
+
+func testMoveToFullDisk(t *testing.T) {
 	fs := &fullDiskFS{FS: vfs.NewMem(), prefix: "/SSD", entered: make(chan struct{}), proceed: make(chan struct{})}
 	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
@@ -273,7 +290,9 @@ func TestMoveToFullDisk(t *testing.T) {
 
 // TestAbortPunches checks that Abort punches a hole for its data when another writer keeps the data
 // file in use, even though the file's length is still unknown.
-func TestAbortPunches(t *testing.T) {
+func TestAbortPunches(t *testing.T) { testenv.Virtual(t, testAbortPunches) }
+
+func testAbortPunches(t *testing.T) {
 	punched := &punchFS{FS: vfs.NewMem()}
 	s := openStore(t, punched, 64<<20)
 	ref := *smallRef(1, 0)
@@ -331,7 +350,9 @@ func (f punchFile) PunchHole(offset, length int64) error {
 
 // TestRecoverDuplicates checks that if a crash during a move leaves a block on two tiers, recovery
 // erases the copy on the slower tier and keeps the file's other blocks there.
-func TestRecoverDuplicates(t *testing.T) {
+func TestRecoverDuplicates(t *testing.T) { testenv.Virtual(t, testRecoverDuplicates) }
+
+func testRecoverDuplicates(t *testing.T) {
 	fs := &punchFS{FS: vfs.NewMem()}
 	ref := smallRef(1, 8*dfs.PageSizeBytes)
 	fillBoth := func(s *Store) {
@@ -383,7 +404,9 @@ func TestRecoverDuplicates(t *testing.T) {
 }
 
 // TestUpdateLength checks which changes of a file's length are accepted, given its cached pages.
-func TestUpdateLength(t *testing.T) {
+func TestUpdateLength(t *testing.T) { testenv.Virtual(t, testUpdateLength) }
+
+func testUpdateLength(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	for _, test := range []struct {
 		name     string

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // pausingFS blocks the first Remove below a directory.
@@ -45,7 +46,9 @@ func (r *pausingFS) left() (n int) {
 
 // TestFreedAtTheEndOfAMove frees a block just as its move to another tier is erasing the source
 // copy. It checks that the new copy is reclaimed too.
-func TestFreedAtTheEndOfAMove(t *testing.T) {
+func TestFreedAtTheEndOfAMove(t *testing.T) { testenv.Virtual(t, testFreedAtTheEndOfAMove) }
+
+func testFreedAtTheEndOfAMove(t *testing.T) {
 	fs := newPausingFS("/MEM")
 	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
@@ -66,7 +69,9 @@ func TestFreedAtTheEndOfAMove(t *testing.T) {
 
 // TestRecreateDuringRemoval writes a file version while unretainPair is still removing its old data
 // and meta files. It checks that the newly created files survive.
-func TestRecreateDuringRemoval(t *testing.T) {
+func TestRecreateDuringRemoval(t *testing.T) { testenv.Virtual(t, testRecreateDuringRemoval) }
+
+func testRecreateDuringRemoval(t *testing.T) {
 	fs := newPausingFS("/MEM")
 	s := openStore(t, fs, 16<<20)
 	ref := smallRef(1, dfs.PageSizeBytes)
@@ -124,7 +129,9 @@ func (e onSet) Set() {
 
 // TestFreedAtTheEndOfACommit checks that no space leaks if a file is freed just as Commit starts to
 // wake waiting goroutines. By then, Commit must have cleared the busy markers of all its blocks.
-func TestFreedAtTheEndOfACommit(t *testing.T) {
+func TestFreedAtTheEndOfACommit(t *testing.T) { testenv.Virtual(t, testFreedAtTheEndOfACommit) }
+
+func testFreedAtTheEndOfACommit(t *testing.T) {
 	fs := newPausingFS("nowhere")
 	s := openStore(t, fs, 16<<20)
 	w, err := s.NewWriter(*smallRef(1, 0))

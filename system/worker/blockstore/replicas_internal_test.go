@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fillBlocks fills some blocks of a file made by smallBlocks.
@@ -21,6 +23,10 @@ func fillBlocks(t *testing.T, s *Store, ref *Ref, indexes ...int64) {
 // TestDropReplicasLeavesNoTrace checks that exactly the dropped blocks of a pinned file are
 // reported, and that the store then equals one that never cached them, also after a restart.
 func TestDropReplicasLeavesNoTrace(t *testing.T) {
+	testenv.Virtual(t, testDropReplicasLeavesNoTrace)
+}
+
+func testDropReplicasLeavesNoTrace(t *testing.T) {
 	for _, dropped := range [][]uint32{{0}, {1}, {0, 2}, {1, 2}, {0, 1, 2}} {
 		fs := vfs.NewMem()
 		ref := smallBlocks(1, 3)
@@ -54,7 +60,9 @@ func TestDropReplicasLeavesNoTrace(t *testing.T) {
 
 // TestDropReplicasWithReaders checks that readers of a dropped block can finish, and that the last
 // one frees its space.
-func TestDropReplicasWithReaders(t *testing.T) {
+func TestDropReplicasWithReaders(t *testing.T) { testenv.Virtual(t, testDropReplicasWithReaders) }
+
+func testDropReplicasWithReaders(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	ref := smallBlocks(1, 1)
 	fillBlocks(t, s, ref, 0)
@@ -80,7 +88,9 @@ func TestDropReplicasWithReaders(t *testing.T) {
 
 // TestDropReplicasDuringMove checks that a block being moved is skipped, and dropped by the next
 // command.
-func TestDropReplicasDuringMove(t *testing.T) {
+func TestDropReplicasDuringMove(t *testing.T) { testenv.Virtual(t, testDropReplicasDuringMove) }
+
+func testDropReplicasDuringMove(t *testing.T) {
 	fs := newPausingFS("/MEM")
 	s := openStore(t, fs, 16<<20, 64<<20)
 	ref := smallBlocks(1, 1)

@@ -1,10 +1,16 @@
 package blockstore_test
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
+)
 
 // TestDropReplicas checks that only the given blocks of the given version are dropped, and none
 // while the file is in passthrough.
-func TestDropReplicas(t *testing.T) {
+func TestDropReplicas(t *testing.T) { testenv.Virtual(t, testDropReplicas) }
+
+func testDropReplicas(t *testing.T) {
 	s := realDiskStore(t, 32)
 	r := ref(1, 3*mib, mib)
 	fill(t, s, r, 0, r.Length)

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // flatten formats a report as "inode.version:block" strings, with a star for unpersisted blocks.
@@ -49,7 +50,9 @@ func smallBlocks(inode dfs.InodeID, blocks int64) *Ref {
 
 // TestBatchesAreOneList checks that ListBlocks returns the same blocks for any batch size, omits
 // incomplete blocks, and continues after the cursor's file is freed.
-func TestBatchesAreOneList(t *testing.T) {
+func TestBatchesAreOneList(t *testing.T) { testenv.Virtual(t, testBatchesAreOneList) }
+
+func testBatchesAreOneList(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	var want []string
 	for inode := dfs.InodeID(1); inode <= 6; inode++ {
@@ -89,7 +92,9 @@ func TestBatchesAreOneList(t *testing.T) {
 
 // TestChangesAddUp checks that applying the reported changes reproduces the store's contents, and
 // that reporting resumes after an overflow.
-func TestChangesAddUp(t *testing.T) {
+func TestChangesAddUp(t *testing.T) { testenv.Virtual(t, testChangesAddUp) }
+
+func testChangesAddUp(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	s.config.MaxChanges = 40
 	random := rand.New(rand.NewPCG(1, 2))

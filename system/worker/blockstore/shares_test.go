@@ -6,11 +6,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestUnsignedPathChoosesNoShare checks that only a path that a block token covers moves a file to
 // another share.
 func TestUnsignedPathChoosesNoShare(t *testing.T) {
+	testenv.Virtual(t, testUnsignedPathChoosesNoShare)
+}
+
+func testUnsignedPathChoosesNoShare(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(16))
 	s.SetShares(&proto.ShareTable{Version: 1, Entries: []*proto.ShareTable_Entry{
 		{Id: 7, Guaranteed: 0.5, Roots: []*proto.ShareTable_Root{{UfsPath: "team"}}},
@@ -34,6 +39,10 @@ func TestUnsignedPathChoosesNoShare(t *testing.T) {
 // TestSpeculationRespectsGuarantee checks that speculative fetches in a full cache evict no idle
 // file of a share within its guarantee, whether they are its own or forge its path.
 func TestSpeculationRespectsGuarantee(t *testing.T) {
+	testenv.Virtual(t, testSpeculationRespectsGuarantee)
+}
+
+func testSpeculationRespectsGuarantee(t *testing.T) {
 	node := newNode(vfs.NewMem())
 	s := open(t, node, tiers(40))
 	table := &proto.ShareTable{Version: 1, Entries: []*proto.ShareTable_Entry{

@@ -10,12 +10,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // TestLocate checks that an extent has the right location, data and checksums, and ends at the
 // first page that is not cached.
-func TestLocate(t *testing.T) {
+func TestLocate(t *testing.T) { testenv.Virtual(t, testLocate) }
+
+func testLocate(t *testing.T) {
 	n := newNode(vfs.NewMem())
 	c := tiers(16, 64)
 	c.PackBelowBytes = -1
@@ -80,7 +83,9 @@ func TestLocate(t *testing.T) {
 
 // TestFreeWithOpenReader checks that Free releases disk space even while a short-circuit reader has
 // the data file open.
-func TestFreeWithOpenReader(t *testing.T) {
+func TestFreeWithOpenReader(t *testing.T) { testenv.Virtual(t, testFreeWithOpenReader) }
+
+func testFreeWithOpenReader(t *testing.T) {
 	c := tiers(64)
 	c.Tiers[0].Dir = t.TempDir()
 	s := open(t, host.NewReal(), c)

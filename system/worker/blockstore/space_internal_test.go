@@ -6,11 +6,15 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestReserveTakesTheFastest checks that a new block uses the fastest tier with space, an existing
 // block stays on its tier, and a failed reservation names a writable tier to wait for.
-func TestReserveTakesTheFastest(t *testing.T) {
+func TestReserveTakesTheFastest(t *testing.T) { testenv.Virtual(t, testReserveTakesTheFastest) }
+
+func testReserveTakesTheFastest(t *testing.T) {
 	const mib = 1 << 20
 	broken := errors.New("broken")
 	for _, tt := range []struct {
@@ -62,7 +66,9 @@ func TestReserveTakesTheFastest(t *testing.T) {
 // TestDemotionRateLimit checks the limit on bytes demoted per second. The limit must hold for any
 // block size and keep working after the clock is set back. Nothing is charged to it if the slower
 // tier is full.
-func TestDemotionRateLimit(t *testing.T) {
+func TestDemotionRateLimit(t *testing.T) { testenv.Virtual(t, testDemotionRateLimit) }
+
+func testDemotionRateLimit(t *testing.T) {
 	const mib = 1 << 20
 	s := openStore(t, vfs.NewMem(), 4*mib, 64*mib)
 	s.config.DemoteBytesPerSecond = 10 * mib

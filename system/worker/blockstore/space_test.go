@@ -1,7 +1,6 @@
 package blockstore_test
 
 import (
-	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -14,12 +13,17 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // TestBlockIsNotEvictedDuringRead fills the cache several times over while a read waits for the
 // disk.
 func TestBlockIsNotEvictedDuringRead(t *testing.T) {
+	testenv.Virtual(t, testBlockIsNotEvictedDuringRead)
+}
+
+func testBlockIsNotEvictedDuringRead(t *testing.T) {
 	var duringNextRead atomic.Pointer[func()]
 	fs := errorfs.Wrap(vfs.NewMem(), errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpFileReadAt {
@@ -56,7 +60,9 @@ func TestBlockIsNotEvictedDuringRead(t *testing.T) {
 
 // TestEviction checks that a store under pressure stays within its capacity and never evicts pinned
 // or unpersisted data.
-func TestEviction(t *testing.T) {
+func TestEviction(t *testing.T) { testenv.Virtual(t, testEviction) }
+
+func testEviction(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(3, 4))
 	pinned, unpersisted := ref(1, 3*mib/8, 2*mib/8), ref(2, 3*mib/8, 2*mib/8)
@@ -151,7 +157,9 @@ func testBackPressure(t *testing.T, h host.Host) {
 }
 
 // TestPromote checks that a promoted block is on the fastest tier with its data intact.
-func TestPromote(t *testing.T) {
+func TestPromote(t *testing.T) { testenv.Virtual(t, testPromote) }
+
+func testPromote(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(10, 30))
 	var on int64 = -1
@@ -188,28 +196,22 @@ func TestPromote(t *testing.T) {
 }
 
 // TestReadersAndFree checks that reads concurrent with Free see either a correct page or a miss.
-func TestReadersAndFree(t *testing.T) {
+func TestReadersAndFree(t *testing.T) { testenv.Virtual(t, testReadersAndFree) }
+
+func testReadersAndFree(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(50))
 	r := ref(1, 4*mib, 2*mib)
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
 
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
-			for ctx.Err() == nil {
+			for range 5 {
 				readable(t, s, r)
+				s.Free(1, 1) // The other goroutines are reading or filling.
 				fill(t, s, r, 0, r.Length)
 			}
 		})
 	}
-
-	wg.Go(func() {
-		for ctx.Err() == nil {
-			s.Free(1, 1)
-			time.Sleep(time.Millisecond)
-		}
-	})
 
 	wg.Wait()
 	s.Free(1, 0)
@@ -219,7 +221,9 @@ func TestReadersAndFree(t *testing.T) {
 }
 
 // TestRealDisk checks eviction and recovery on the real file system with a low limit on open files.
-func TestRealDisk(t *testing.T) {
+func TestRealDisk(t *testing.T) { testenv.Virtual(t, testRealDisk) }
+
+func testRealDisk(t *testing.T) {
 	c := tiers(64)
 	c.Tiers[0].Dir = t.TempDir()
 	c.MaxOpenFiles = 4
@@ -242,7 +246,9 @@ func TestRealDisk(t *testing.T) {
 }
 
 // TestScrub checks that the scrubber finds corruption in pages that are never read.
-func TestScrub(t *testing.T) {
+func TestScrub(t *testing.T) { testenv.Virtual(t, testScrub) }
+
+func testScrub(t *testing.T) {
 	fs := vfs.NewMem()
 	c := tiers(100)
 	s := open(t, newNode(fs), c)
@@ -270,6 +276,10 @@ func TestScrub(t *testing.T) {
 // TestReadingEndsReadaheadProtection checks that new files displace the blocks that a scan has just
 // read.
 func TestReadingEndsReadaheadProtection(t *testing.T) {
+	testenv.Virtual(t, testReadingEndsReadaheadProtection)
+}
+
+func testReadingEndsReadaheadProtection(t *testing.T) {
 	c := tiers(40)
 	c.Policy = "lru"
 	s := open(t, newNode(vfs.NewMem()), c)

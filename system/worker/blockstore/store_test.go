@@ -14,6 +14,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -144,7 +145,7 @@ func TestReadFill(t *testing.T) {
 		{1, 64 * mib}, {100_000, 64 * mib}, {mib, mib}, {3*mib + 5, 2 * mib}, {5 * mib, 1_500_000}, {200_000, 1000},
 		{10*mib - 1, 4 * mib},
 	} {
-		t.Run(fmt.Sprintf("%d by %d", test.length, test.blockSize), func(t *testing.T) {
+		testenv.RunVirtual(t, fmt.Sprintf("%d by %d", test.length, test.blockSize), func(t *testing.T) {
 			s := open(t, newNode(vfs.NewMem()), tiers(100))
 			r := ref(7, test.length, test.blockSize)
 			if n := readable(t, s, r); n != 0 {
@@ -179,7 +180,9 @@ func TestReadFill(t *testing.T) {
 }
 
 // TestWrite checks that a write is visible only after Commit and that Abort leaves nothing behind.
-func TestWrite(t *testing.T) {
+func TestWrite(t *testing.T) { testenv.Virtual(t, testWrite) }
+
+func testWrite(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
 	r := ref(1, 5*mib+77, 2*mib)
@@ -235,7 +238,9 @@ func TestWrite(t *testing.T) {
 }
 
 // TestWriteWithGaps checks that a write with gaps stores only the pages that it covers.
-func TestWriteWithGaps(t *testing.T) {
+func TestWriteWithGaps(t *testing.T) { testenv.Virtual(t, testWriteWithGaps) }
+
+func testWriteWithGaps(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(100))
 	r := ref(1, 8*mib, 2*mib)
 	w, err := s.NewWriter(*r)
@@ -327,7 +332,7 @@ func TestDamage(t *testing.T) {
 	for _, test := range []struct{ truncate, persisted bool }{
 		{false, true}, {false, false}, {true, true}, {true, false},
 	} {
-		t.Run(fmt.Sprintf("truncate=%v,persisted=%v", test.truncate, test.persisted), func(t *testing.T) {
+		testenv.RunVirtual(t, fmt.Sprintf("truncate=%v,persisted=%v", test.truncate, test.persisted), func(t *testing.T) {
 			fs := vfs.NewMem()
 			s := open(t, newNode(fs), tiers(100))
 			r := ref(1, 3*mib, 2*mib)
@@ -390,7 +395,9 @@ func btoi(b bool) int {
 }
 
 // TestCheckFindsDamage checks that Check counts and drops a corrupted page.
-func TestCheckFindsDamage(t *testing.T) {
+func TestCheckFindsDamage(t *testing.T) { testenv.Virtual(t, testCheckFindsDamage) }
+
+func testCheckFindsDamage(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
 	r := ref(1, 4*mib, 2*mib)
@@ -408,7 +415,9 @@ func TestCheckFindsDamage(t *testing.T) {
 }
 
 // TestRestart checks that a clean restart recovers all blocks and their flags.
-func TestRestart(t *testing.T) {
+func TestRestart(t *testing.T) { testenv.Virtual(t, testRestart) }
+
+func testRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, newNode(fs), tiers(100))
 	cached, unpersisted := ref(1, 5*mib, 2*mib), ref(2, 300_000, 64*mib)
@@ -439,7 +448,9 @@ func TestRestart(t *testing.T) {
 
 // TestCrash crashes the store after random operations, keeping a random part of the unsynced data.
 // It checks that no wrong data is served and that committed unpersisted data survives.
-func TestCrash(t *testing.T) {
+func TestCrash(t *testing.T) { testenv.Virtual(t, testCrash) }
+
+func testCrash(t *testing.T) {
 	for seed := range uint64(8) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		fs := vfs.NewCrashableMem()

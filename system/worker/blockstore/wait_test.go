@@ -10,11 +10,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestWaitForSpace checks that waitForSpace fails immediately if space cannot become available,
 // respects its timeout, and always subtracts its request from bytesWanted before it returns.
-func TestWaitForSpace(t *testing.T) {
+func TestWaitForSpace(t *testing.T) { testenv.Virtual(t, testWaitForSpace) }
+
+func testWaitForSpace(t *testing.T) {
 	const mib = 1 << 20
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

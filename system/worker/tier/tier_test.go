@@ -8,11 +8,14 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
 // TestAccounting checks reservations against the capacity, the watermarks, and a failed disk.
-func TestAccounting(t *testing.T) {
+func TestAccounting(t *testing.T) { testenv.Virtual(t, testAccounting) }
+
+func testAccounting(t *testing.T) {
 	const mib = 1 << 20
 	tr, err := tier.Open(host.NewReal(),
 		tier.Config{Name: "MEM", Dir: t.TempDir() + "/new", CapacityBytes: 10 * mib, High: .8, Low: .5})
@@ -52,7 +55,9 @@ func TestAccounting(t *testing.T) {
 }
 
 // TestConfig checks that wrong configurations are refused.
-func TestConfig(t *testing.T) {
+func TestConfig(t *testing.T) { testenv.Virtual(t, testConfig) }
+
+func testConfig(t *testing.T) {
 	dir := t.TempDir()
 	for _, c := range []tier.Config{
 		{Dir: dir, CapacityBytes: 1 << 20}, {Name: "MEM", CapacityBytes: 1 << 20},
@@ -121,7 +126,9 @@ func TestBadFiles(t *testing.T) {
 
 // TestSetReadOnly checks that a read-only tier rejects reservations but allows releases, keeps the
 // first cause, and can still fail.
-func TestSetReadOnly(t *testing.T) {
+func TestSetReadOnly(t *testing.T) { testenv.Virtual(t, testSetReadOnly) }
+
+func testSetReadOnly(t *testing.T) {
 	tr, err := tier.Open(host.NewReal(), tier.Config{Name: "SSD", Dir: t.TempDir() + "/t", CapacityBytes: 4 << 20})
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // newTestExtent creates a file of n bytes, and returns an extent that starts at from, and the
@@ -131,7 +132,9 @@ func TestStalledFDServer(t *testing.T) {
 
 // TestLookupBackoff checks that OpenLocal calls that yield no local file become exponentially rarer
 // but never stop, and that one successful call resets the backoff.
-func TestLookupBackoff(t *testing.T) {
+func TestLookupBackoff(t *testing.T) { testenv.Virtual(t, testLookupBackoff) }
+
+func testLookupBackoff(t *testing.T) {
 	if newShortCircuit(host.NewReal(), true).disk != nil {
 		t.Error("short-circuit reads are enabled despite the setting")
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeLeader is a scripted leader that grants cache leases. Tests change length, the size that it
@@ -195,7 +196,9 @@ func TestStoppedClient(t *testing.T) {
 }
 
 // TestSpan checks that a span ends by either the monotonic or the wall clock.
-func TestSpan(t *testing.T) {
+func TestSpan(t *testing.T) { testenv.Virtual(t, testSpan) }
+
+func testSpan(t *testing.T) {
 	now := time.Now()
 	s := Span{now, time.Second}
 	for i, c := range []struct {
@@ -340,7 +343,9 @@ func TestSiblingsAreRenewed(t *testing.T) {
 }
 
 // TestCacheIsBounded checks the limit on entries and the consistency of the eviction list.
-func TestCacheIsBounded(t *testing.T) {
+func TestCacheIsBounded(t *testing.T) { testenv.Virtual(t, testCacheIsBounded) }
+
+func testCacheIsBounded(t *testing.T) {
 	s := New(&session.Conn{Host: host.NewReal()})
 	s.started = true
 	keep := func(path string) {

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // setClock is a host whose clock the test sets.
@@ -40,7 +41,9 @@ func someMasters(t *testing.T, n int) (*masters, *setClock) {
 
 // TestFollowersRotate checks that failures rotate through all followers with a pause in between,
 // and that concurrent failures count once.
-func TestFollowersRotate(t *testing.T) {
+func TestFollowersRotate(t *testing.T) { testenv.Virtual(t, testFollowersRotate) }
+
+func testFollowersRotate(t *testing.T) {
 	for n := 2; n <= 5; n++ {
 		m, clock := someMasters(t, n)
 		addresses, _ := m.finder.Masters()
@@ -70,6 +73,10 @@ func TestFollowersRotate(t *testing.T) {
 
 // TestFollowersWithAClockSetBack checks that rotation works after the clock was set back.
 func TestFollowersWithAClockSetBack(t *testing.T) {
+	testenv.Virtual(t, testFollowersWithAClockSetBack)
+}
+
+func testFollowersWithAClockSetBack(t *testing.T) {
 	m, clock := someMasters(t, 3)
 	m.followerFailure(clock.now)
 	clock.move(-time.Hour)
@@ -87,6 +94,10 @@ func TestFollowersWithAClockSetBack(t *testing.T) {
 
 // TestClosedClientHasNoFollower checks that no stream is created after close.
 func TestClosedClientHasNoFollower(t *testing.T) {
+	testenv.Virtual(t, testClosedClientHasNoFollower)
+}
+
+func testClosedClientHasNoFollower(t *testing.T) {
 	m, _ := someMasters(t, 3)
 	m.follower()
 	m.close()

@@ -8,9 +8,12 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot/manifest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
-func TestChunkCacheIsBounded(t *testing.T) {
+func TestChunkCacheIsBounded(t *testing.T) { testenv.Virtual(t, testChunkCacheIsBounded) }
+
+func testChunkCacheIsBounded(t *testing.T) {
 	chunk, err := manifest.Decode([]byte("FBMANIF1\x00"))
 	if err != nil {
 		t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // Run runs the conformance suite. Each test starts with an empty in-memory disk.
@@ -35,7 +36,7 @@ func Run(t *testing.T, d Driver) {
 	}
 
 	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) { tt.test(t, d) })
+		testenv.RunVirtual(t, tt.name, func(t *testing.T) { tt.test(t, d) })
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -62,7 +63,7 @@ func faultyFixture(t *testing.T) (*fixture, *faultyStore) {
 // nor marks the directory as loaded, and that a complete listing then fixes everything.
 func TestBrokenListing(t *testing.T) {
 	for after := range 6 {
-		t.Run(fmt.Sprint(after), func(t *testing.T) {
+		testenv.RunVirtual(t, fmt.Sprint(after), func(t *testing.T) {
 			r, b := faultyFixture(t)
 			for i := range 6 {
 				r.put(fmt.Sprintf("d/%d", i), "old")
@@ -109,7 +110,9 @@ func TestBrokenListing(t *testing.T) {
 }
 
 // TestFailedSyncIsNotRecorded checks that a failed sync returns its error and leaves the path due.
-func TestFailedSyncIsNotRecorded(t *testing.T) {
+func TestFailedSyncIsNotRecorded(t *testing.T) { testenv.Virtual(t, testFailedSyncIsNotRecorded) }
+
+func testFailedSyncIsNotRecorded(t *testing.T) {
 	r, b := faultyFixture(t)
 	r.put("f", "x")
 	b.stat = "f"
@@ -130,7 +133,9 @@ func TestFailedSyncIsNotRecorded(t *testing.T) {
 
 // TestStoreCannotBeOpened checks that an error from opening the under store is returned, and that
 // the failed sync releases its path lock and its share of the concurrency limit.
-func TestStoreCannotBeOpened(t *testing.T) {
+func TestStoreCannotBeOpened(t *testing.T) { testenv.Virtual(t, testStoreCannotBeOpened) }
+
+func testStoreCannotBeOpened(t *testing.T) {
 	r, _ := faultyFixture(t)
 	refused := errors.New("connection refused")
 	r.s.open = func(context.Context, *mounttable.Mount) (ufs.Store, error) { return nil, refused }
@@ -150,7 +155,9 @@ func TestStoreCannotBeOpened(t *testing.T) {
 }
 
 // TestOutsideOfMounts checks that paths outside any mount, and the root of a mount, cause no Stat.
-func TestOutsideOfMounts(t *testing.T) {
+func TestOutsideOfMounts(t *testing.T) { testenv.Virtual(t, testOutsideOfMounts) }
+
+func testOutsideOfMounts(t *testing.T) {
 	r, b := faultyFixture(t)
 	for _, p := range []dfs.Path{"/", "/other", "/other/x", "/m"} {
 		r.must(r.s.Path(ctx, p))
@@ -167,7 +174,7 @@ func TestConcurrentCallersShareSync(t *testing.T) {
 	for name, fail := range map[string]error{
 		"success": nil, "failure": dfs.Errorf(dfs.Unavailable, "list", "", "the server went away"),
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "f"}
 			b := &faultyStore{after: -1}
 			r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { b.Store = s; g.Store = b; return g })
@@ -213,7 +220,9 @@ func TestConcurrentCallersShareSync(t *testing.T) {
 
 // TestUnmappableNames checks that names that are invalid in a path are skipped without ending the
 // listing.
-func TestUnmappableNames(t *testing.T) {
+func TestUnmappableNames(t *testing.T) { testenv.Virtual(t, testUnmappableNames) }
+
+func testUnmappableNames(t *testing.T) {
 	odd := &oddNames{}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { odd.Store = s; return odd })
 	defer r.close(nil)

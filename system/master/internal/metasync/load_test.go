@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/synthetic"
 )
@@ -83,7 +84,9 @@ func (r *fixture) checkLoaded(what string) {
 // TestLoadModel checks that a load makes the namespace match the under store after random changes,
 // however it is cut into chunks and steps, and despite errors. A name can be a file and later a
 // directory.
-func TestLoadModel(t *testing.T) {
+func TestLoadModel(t *testing.T) { testenv.Virtual(t, testLoadModel) }
+
+func testLoadModel(t *testing.T) {
 	names := []string{"a", "a!", "a.d", "a0", "b"}
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 7))
@@ -118,7 +121,9 @@ func TestLoadModel(t *testing.T) {
 
 // TestReloadWritesNothing checks that a large tree is imported in a few journal entries, and that
 // loading it again finds no difference.
-func TestReloadWritesNothing(t *testing.T) {
+func TestReloadWritesNothing(t *testing.T) { testenv.Virtual(t, testReloadWritesNothing) }
+
+func testReloadWritesNothing(t *testing.T) {
 	store, err := synthetic.Open("200000")
 	if err != nil {
 		t.Fatal(err)
@@ -146,7 +151,9 @@ func TestReloadWritesNothing(t *testing.T) {
 
 // TestLoadRacesWithClients checks that a listing neither hides files that clients create meanwhile,
 // nor brings back those that they remove.
-func TestLoadRacesWithClients(t *testing.T) {
+func TestLoadRacesWithClients(t *testing.T) { testenv.Virtual(t, testLoadRacesWithClients) }
+
+func testLoadRacesWithClients(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "z"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
@@ -189,7 +196,9 @@ func (o oddKeys) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 
 // TestManyUnmappableNames checks that the names that an import records do not exceed the size of a
 // journal entry.
-func TestManyUnmappableNames(t *testing.T) {
+func TestManyUnmappableNames(t *testing.T) { testenv.Virtual(t, testManyUnmappableNames) }
+
+func testManyUnmappableNames(t *testing.T) {
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { return oddKeys{s} })
 	defer r.close(nil)
 
@@ -216,7 +225,9 @@ func (s reversed) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Ent
 }
 
 // TestUnsortedListingFails checks that a listing that is out of order does not pass for complete.
-func TestUnsortedListingFails(t *testing.T) {
+func TestUnsortedListingFails(t *testing.T) { testenv.Virtual(t, testUnsortedListingFails) }
+
+func testUnsortedListingFails(t *testing.T) {
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { return reversed{s} })
 	defer r.close(nil)
 	if _, err := r.load(false); !dfs.IsKind(err, dfs.UnderStore) || r.peek("/m").Loaded {

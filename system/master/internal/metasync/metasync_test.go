@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 )
@@ -252,7 +253,9 @@ func (r *fixture) mutateStoreAt(rng *rand.Rand, path string) {
 
 // TestModel checks that a full sync makes the namespace match the under store after random changes
 // and partial syncs, despite injected errors.
-func TestModel(t *testing.T) {
+func TestModel(t *testing.T) { testenv.Virtual(t, testModel) }
+
+func testModel(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 5))
 		h := host.NewReal()
@@ -290,7 +293,9 @@ func TestModel(t *testing.T) {
 }
 
 // TestUnpersistedFilesSurvive checks that no change in the under store removes an unpersisted file.
-func TestUnpersistedFilesSurvive(t *testing.T) {
+func TestUnpersistedFilesSurvive(t *testing.T) { testenv.Virtual(t, testUnpersistedFilesSurvive) }
+
+func testUnpersistedFilesSurvive(t *testing.T) {
 	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 6))
 		r := newFixture(t, host.NewReal(), nil)
@@ -340,7 +345,9 @@ func (g *gate) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry,
 
 // TestListingRace checks that a listing does not remove files that are created through Forebay
 // while it runs.
-func TestListingRace(t *testing.T) {
+func TestListingRace(t *testing.T) { testenv.Virtual(t, testListingRace) }
+
+func testListingRace(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "m"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
@@ -362,7 +369,9 @@ func TestListingRace(t *testing.T) {
 }
 
 // TestSyncNowIsFresh checks that SyncNow does not reuse a sync that was already in progress.
-func TestSyncNowIsFresh(t *testing.T) {
+func TestSyncNowIsFresh(t *testing.T) { testenv.Virtual(t, testSyncNowIsFresh) }
+
+func testSyncNowIsFresh(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "z"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)
@@ -385,7 +394,9 @@ func TestSyncNowIsFresh(t *testing.T) {
 
 // TestMissingMountRoot checks that a missing mount root is an error and is not treated as an empty
 // directory.
-func TestMissingMountRoot(t *testing.T) {
+func TestMissingMountRoot(t *testing.T) { testenv.Virtual(t, testMissingMountRoot) }
+
+func testMissingMountRoot(t *testing.T) {
 	missing := &rootless{}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { missing.Store = s; return missing })
 	defer r.close(nil)
@@ -416,7 +427,9 @@ func (s *rootless) List(ctx context.Context, dir, after string) iter.Seq2[ufs.En
 }
 
 // TestLargeDirectories checks loading and removing more entries than fit in a batch.
-func TestLargeDirectories(t *testing.T) {
+func TestLargeDirectories(t *testing.T) { testenv.Virtual(t, testLargeDirectories) }
+
+func testLargeDirectories(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 
@@ -452,7 +465,9 @@ func TestLargeDirectories(t *testing.T) {
 }
 
 // TestFileBecomesDirectory checks that a file replaced by a directory is synced, and vice versa.
-func TestFileBecomesDirectory(t *testing.T) {
+func TestFileBecomesDirectory(t *testing.T) { testenv.Virtual(t, testFileBecomesDirectory) }
+
+func testFileBecomesDirectory(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 
@@ -519,7 +534,9 @@ func TestDue(t *testing.T) {
 }
 
 // TestSyncTimesAreBounded checks that the oldest sync times are forgotten at the limit.
-func TestSyncTimesAreBounded(t *testing.T) {
+func TestSyncTimesAreBounded(t *testing.T) { testenv.Virtual(t, testSyncTimesAreBounded) }
+
+func testSyncTimesAreBounded(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 
@@ -537,7 +554,9 @@ func TestSyncTimesAreBounded(t *testing.T) {
 }
 
 // TestWaiterRetries checks that a caller retries if the sync that it shared was canceled.
-func TestWaiterRetries(t *testing.T) {
+func TestWaiterRetries(t *testing.T) { testenv.Virtual(t, testWaiterRetries) }
+
+func testWaiterRetries(t *testing.T) {
 	g := &gate{reached: make(chan struct{}), pass: make(chan struct{}), after: "f"}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { g.Store = s; return g })
 	defer r.close(nil)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -82,7 +83,9 @@ func changedFixture(t *testing.T) (*fixture, *nthCallStore) {
 // TestFailsAtEachCall fails each under-store call of a sync in turn. It checks that the error is
 // returned, that the sync releases its lock and semaphore, and that every entry has either its old
 // or its new state. The next sync must then make the namespace match the store.
-func TestFailsAtEachCall(t *testing.T) {
+func TestFailsAtEachCall(t *testing.T) { testenv.Virtual(t, testFailsAtEachCall) }
+
+func testFailsAtEachCall(t *testing.T) {
 	for _, kind := range []dfs.Kind{dfs.Unavailable, dfs.PermissionDenied} {
 		for n, failed := 0, true; failed; n++ {
 			r, s := changedFixture(t)
@@ -126,7 +129,9 @@ func TestFailsAtEachCall(t *testing.T) {
 }
 
 // TestCanceledAtEachCall is like TestFailsAtEachCall, but cancels the caller instead.
-func TestCanceledAtEachCall(t *testing.T) {
+func TestCanceledAtEachCall(t *testing.T) { testenv.Virtual(t, testCanceledAtEachCall) }
+
+func testCanceledAtEachCall(t *testing.T) {
 	for n, reached := 0, true; reached; n++ {
 		r, s := changedFixture(t)
 		short, cancel := context.WithCancel(ctx)
@@ -157,7 +162,7 @@ func TestCanceledAtEachCall(t *testing.T) {
 func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
 	const files = batchEntries + 5
 	for _, ours := range [][]string{{}, {"00000"}, {"00999x"}, {"01000x"}, {"00500x", "sub/deep", "zz"}} {
-		t.Run(fmt.Sprint(ours), func(t *testing.T) {
+		testenv.RunVirtual(t, fmt.Sprint(ours), func(t *testing.T) {
 			r := newFixture(t, host.NewReal(), nil)
 			defer r.close(nil)
 
@@ -202,7 +207,9 @@ func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
 }
 
 // TestPageBoundaries checks directories with exactly one batch of entries, one fewer and one more.
-func TestPageBoundaries(t *testing.T) {
+func TestPageBoundaries(t *testing.T) { testenv.Virtual(t, testPageBoundaries) }
+
+func testPageBoundaries(t *testing.T) {
 	sizes := []int{batchEntries - 1, batchEntries, batchEntries + 1}
 	for _, known := range sizes {
 		r := newFixture(t, host.NewReal(), nil)
@@ -251,7 +258,9 @@ func (c *blockingStore) Stat(ctx context.Context, path string) (ufs.Entry, error
 
 // TestConcurrencyLimit checks that at most maxConcurrent syncs run at once, and that a waiting
 // caller can be canceled.
-func TestConcurrencyLimit(t *testing.T) {
+func TestConcurrencyLimit(t *testing.T) { testenv.Virtual(t, testConcurrencyLimit) }
+
+func testConcurrencyLimit(t *testing.T) {
 	c := &blockingStore{pass: make(chan struct{})}
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { c.Store = s; return c })
 	defer r.close(nil)

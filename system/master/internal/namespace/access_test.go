@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -110,7 +111,9 @@ func (b *accessFixture) wantIdle(what string, p dfs.Path, want time.Duration) {
 const day = 24 * time.Hour
 
 // TestAccess checks the recorded access times of a file that is read and a file that is not.
-func TestAccess(t *testing.T) {
+func TestAccess(t *testing.T) { testenv.Virtual(t, testAccess) }
+
+func testAccess(t *testing.T) {
 	b := newAccessFixture(t)
 	a, idle := b.file("/m/a"), b.file("/m/idle")
 	if b.read(nil, a) {
@@ -167,7 +170,9 @@ func TestAccess(t *testing.T) {
 // TestNothingIsColdAtFirst checks that files count as accessed during periods without access
 // records: before recording began, before their store was mounted, and between a backup and its
 // restore.
-func TestNothingIsColdAtFirst(t *testing.T) {
+func TestNothingIsColdAtFirst(t *testing.T) { testenv.Virtual(t, testNothingIsColdAtFirst) }
+
+func testNothingIsColdAtFirst(t *testing.T) {
 	b := newAccessFixture(t)
 	old := b.h.Now().Add(-1000 * day).UnixNano()
 	set := func(p dfs.Path) {
@@ -218,6 +223,10 @@ func TestNothingIsColdAtFirst(t *testing.T) {
 // time of the sync, not at its modification time. In a new mount this needs no per-file access
 // record.
 func TestSyncedFilesCountAsAccessed(t *testing.T) {
+	testenv.Virtual(t, testSyncedFilesCountAsAccessed)
+}
+
+func testSyncedFilesCountAsAccessed(t *testing.T) {
 	b := newAccessFixture(t)
 	old := b.h.Now().Add(-1000 * day)
 	sync := func(name string, size int64) {

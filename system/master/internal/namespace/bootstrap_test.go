@@ -12,11 +12,15 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestRenumber checks that IDs and versions assigned after a restore are higher than any used
 // before, also under the next leader. A restored file keeps its version until it is overwritten.
-func TestRenumber(t *testing.T) {
+func TestRenumber(t *testing.T) { testenv.Virtual(t, testRenumber) }
+
+func testRenumber(t *testing.T) {
+	time.Sleep(time.Until(versionsSince.AddDate(1, 0, 0))) // Virtual time starts before that date.
 	l := newLeader(t)
 	write := func(p dfs.Path) uint32 { return l.create(t, asRoot, p, dfs.WriteMustCache).LastVersion }
 	before := time.Now()
@@ -81,7 +85,9 @@ func FuzzDecodeIdentity(f *testing.F) {
 
 // TestVersionTooNew checks that a replica tracks the cluster version across restarts. It must panic
 // before applying an entry with an unknown version, and refuse to open a store that has one.
-func TestVersionTooNew(t *testing.T) {
+func TestVersionTooNew(t *testing.T) { testenv.Virtual(t, testVersionTooNew) }
+
+func testVersionTooNew(t *testing.T) {
 	l := newLeader(t)
 	m := newTestStateMachine(t, l.h)
 	m.Apply(l.tee.entries)
@@ -118,6 +124,10 @@ func TestVersionTooNew(t *testing.T) {
 // TestVersionComesWithASnapshot checks that Restore adopts the snapshot's cluster version, and
 // rejects one that is too new.
 func TestVersionComesWithASnapshot(t *testing.T) {
+	testenv.Virtual(t, testVersionComesWithASnapshot)
+}
+
+func testVersionComesWithASnapshot(t *testing.T) {
 	h := disk(vfs.NewMem())
 	open := func(dir string) *StateMachine {
 		s, err := inodestore.OpenHeap(h, dir)

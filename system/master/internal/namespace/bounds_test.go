@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCreateBounds checks each field of CreateFile at and beyond its limit, and invalid
@@ -91,7 +92,9 @@ func TestLengthBounds(t *testing.T) {
 
 // TestXattrFlags checks the setxattr(2) and removexattr(2) semantics for existing and missing
 // names, and that a failed call changes nothing.
-func TestXattrFlags(t *testing.T) {
+func TestXattrFlags(t *testing.T) { testenv.Virtual(t, testXattrFlags) }
+
+func testXattrFlags(t *testing.T) {
 	l := newLeader(t)
 	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	out, err := l.e.SetXattr(background, asRoot, "/f", &proto.SetXattr{Name: "user.there", Value: []byte("old")})

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // blockingJournal blocks each proposal until the test releases it.
@@ -52,7 +53,9 @@ func newBlockedEvaluator(t *testing.T) (*Evaluator, *blockingJournal) {
 
 // TestFullBatchBlocksCallers checks that the open batch stops growing at its limit while the
 // journal is blocked. Callers then wait until their deadline, or until the batch is proposed.
-func TestFullBatchBlocksCallers(t *testing.T) {
+func TestFullBatchBlocksCallers(t *testing.T) { testenv.Virtual(t, testFullBatchBlocksCallers) }
+
+func testFullBatchBlocksCallers(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
 
@@ -97,6 +100,10 @@ func TestFullBatchBlocksCallers(t *testing.T) {
 // TestAwaitAppliedWaitsForInFlightEntries checks that AwaitApplied waits for an entry in flight
 // even if the open batch is empty.
 func TestAwaitAppliedWaitsForInFlightEntries(t *testing.T) {
+	testenv.Virtual(t, testAwaitAppliedWaitsForInFlightEntries)
+}
+
+func testAwaitAppliedWaitsForInFlightEntries(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
 
@@ -131,7 +138,9 @@ func TestAwaitAppliedWaitsForInFlightEntries(t *testing.T) {
 
 // TestPathLockOutlivesUnlock checks that a path lock stays held after Unlock until everything
 // proposed under it is applied, so that the next holder sees those changes in the applied state.
-func TestPathLockOutlivesUnlock(t *testing.T) {
+func TestPathLockOutlivesUnlock(t *testing.T) { testenv.Virtual(t, testPathLockOutlivesUnlock) }
+
+func testPathLockOutlivesUnlock(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
 
@@ -187,7 +196,7 @@ func TestBatchedRequests(t *testing.T) {
 			_, _ = e.MakeDirectory(canceled, asRoot, "/locked", &proto.MakeDirectory{}, false)
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			e, j := newBlockedEvaluator(t)
 			defer e.Close()
 
@@ -210,7 +219,9 @@ func TestBatchedRequests(t *testing.T) {
 
 // TestProposedAgain checks that a pending change to a name stays visible after an earlier change to
 // the same name is applied.
-func TestProposedAgain(t *testing.T) {
+func TestProposedAgain(t *testing.T) { testenv.Virtual(t, testProposedAgain) }
+
+func testProposedAgain(t *testing.T) {
 	e, j := newBlockedEvaluator(t)
 	defer e.Close()
 
@@ -255,6 +266,10 @@ func (w *signalingContext) Done() <-chan struct{} {
 // TestPathLockWaiterDoesNotBlockOthers checks that mutations of unrelated paths proceed while a
 // caller waits for a path lock.
 func TestPathLockWaiterDoesNotBlockOthers(t *testing.T) {
+	testenv.Virtual(t, testPathLockWaiterDoesNotBlockOthers)
+}
+
+func testPathLockWaiterDoesNotBlockOthers(t *testing.T) {
 	l := newLeader(t)
 	lock, err := l.e.LockPaths(background, "/a")
 	if err != nil {
@@ -296,6 +311,10 @@ func TestPathLockWaiterDoesNotBlockOthers(t *testing.T) {
 // TestPositionsFollowTheJournal checks that Proposal.Position increases in evaluation order, within
 // and across journal entries.
 func TestPositionsFollowTheJournal(t *testing.T) {
+	testenv.Virtual(t, testPositionsFollowTheJournal)
+}
+
+func testPositionsFollowTheJournal(t *testing.T) {
 	l := newLeader(t)
 	r, last := asRoot, uint64(0)
 	r.More = 1
@@ -324,7 +343,9 @@ func TestPositionsFollowTheJournal(t *testing.T) {
 
 // TestReplayHasNoPosition checks that Proposal.Position is 0 for a retry, whether or not the
 // original journal entry is applied yet.
-func TestReplayHasNoPosition(t *testing.T) {
+func TestReplayHasNoPosition(t *testing.T) { testenv.Virtual(t, testReplayHasNoPosition) }
+
+func testReplayHasNoPosition(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 5)

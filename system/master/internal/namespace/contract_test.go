@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore/inodestoretest"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func as(user string) Request {
@@ -29,7 +30,9 @@ func as(user string) Request {
 // as the mutation itself. The master changes the under store between the check and the mutation. A
 // check that is too lenient would let a failed operation change the store, and one that is too
 // strict would reject a valid operation.
-func TestChecksAgree(t *testing.T) {
+func TestChecksAgree(t *testing.T) { testenv.Virtual(t, testChecksAgree) }
+
+func testChecksAgree(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 3))
 		l := newLeader(t)
@@ -114,7 +117,9 @@ func TestPermissionTable(t *testing.T) {
 
 // TestXattrBounds checks the limits on one value and on an inode's total, at the limit and one byte
 // beyond.
-func TestXattrBounds(t *testing.T) {
+func TestXattrBounds(t *testing.T) { testenv.Virtual(t, testXattrBounds) }
+
+func testXattrBounds(t *testing.T) {
 	l := newLeader(t)
 	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 
@@ -159,7 +164,9 @@ func TestXattrBounds(t *testing.T) {
 
 // TestXattrCopies checks that SetXattr copies the caller's value, because stored inodes are
 // immutable.
-func TestXattrCopies(t *testing.T) {
+func TestXattrCopies(t *testing.T) { testenv.Virtual(t, testXattrCopies) }
+
+func testXattrCopies(t *testing.T) {
 	l := newLeader(t)
 	l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	value := []byte("value")
@@ -175,7 +182,9 @@ func TestXattrCopies(t *testing.T) {
 
 // TestListPages checks that pages respect the requested limit and maxListBytes, and that together
 // they cover the directory.
-func TestListPages(t *testing.T) {
+func TestListPages(t *testing.T) { testenv.Virtual(t, testListPages) }
+
+func testListPages(t *testing.T) {
 	l := newLeader(t)
 	var last Outcome
 	for i := range 120 {
@@ -231,7 +240,9 @@ func TestListPages(t *testing.T) {
 
 // TestWaitApplied checks that WaitApplied returns exactly when its index is applied, and that a
 // canceled call leaves no waiter behind.
-func TestWaitApplied(t *testing.T) {
+func TestWaitApplied(t *testing.T) { testenv.Virtual(t, testWaitApplied) }
+
+func testWaitApplied(t *testing.T) {
 	m := newTestStateMachine(t, host.NewReal())
 	apply := func(index uint64) {
 		m.Apply([]journal.Entry{{Index: index, Data: appendEntry(nil, entryHeader{epoch: 1, sequence: index}, nil)}})
@@ -280,7 +291,9 @@ func disk(fs vfs.FS) host.Host { return inodestoretest.NewDisk(fs) }
 
 // TestRestore checks that a state machine restored from a snapshot has the source's state, wakes
 // waiters for the snapshot's index, and accepts the source's next entry.
-func TestRestore(t *testing.T) {
+func TestRestore(t *testing.T) { testenv.Virtual(t, testRestore) }
+
+func testRestore(t *testing.T) {
 	h := disk(vfs.NewMem())
 	open := func(dir string) *StateMachine {
 		store, err := inodestore.OpenHeap(h, dir)
@@ -357,7 +370,9 @@ func TestRestore(t *testing.T) {
 // TestSessionEdgeCases checks that one nonce always yields one session, even while the first
 // OpenSession is pending. It also checks that CloseSession is idempotent, and that a sequence
 // number needs a session.
-func TestSessionEdgeCases(t *testing.T) {
+func TestSessionEdgeCases(t *testing.T) { testenv.Virtual(t, testSessionEdgeCases) }
+
+func testSessionEdgeCases(t *testing.T) {
 	l := newLeader(t)
 	first, a, err := l.e.OpenSession(background, security.Unrestricted, 77, "client")
 	if err != nil {

@@ -7,11 +7,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCreateEmpty checks that a file created with Empty is complete after one entry, is queued for
 // persisting if its write type requires that, has its TTL, and has no open write.
-func TestCreateEmpty(t *testing.T) {
+func TestCreateEmpty(t *testing.T) { testenv.Virtual(t, testCreateEmpty) }
+
+func testCreateEmpty(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 
@@ -65,7 +68,9 @@ func (l *leader) symlink(t *testing.T, to string, p dfs.Path) *inodestore.Inode 
 
 // TestSymlinksStaySymlinks checks that a symbolic link can be neither overwritten nor persisted. A
 // persisted link would be synced back as an empty file.
-func TestSymlinksStaySymlinks(t *testing.T) {
+func TestSymlinksStaySymlinks(t *testing.T) { testenv.Virtual(t, testSymlinksStaySymlinks) }
+
+func testSymlinksStaySymlinks(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	l.symlink(t, "../there", "/m/link")
@@ -102,7 +107,9 @@ func TestSymlinksStaySymlinks(t *testing.T) {
 
 // TestInvalidSymlinks checks that invalid requests for symbolic links and special files are
 // rejected.
-func TestInvalidSymlinks(t *testing.T) {
+func TestInvalidSymlinks(t *testing.T) { testenv.Virtual(t, testInvalidSymlinks) }
+
+func testInvalidSymlinks(t *testing.T) {
 	l := newLeader(t)
 	must, through := proto.WriteType(dfs.WriteMustCache), proto.WriteType(dfs.WriteCacheThrough)
 	for name, c := range map[string]struct {
@@ -131,7 +138,9 @@ func TestInvalidSymlinks(t *testing.T) {
 }
 
 // TestSpecialFiles checks that a FIFO cannot be overwritten.
-func TestSpecialFiles(t *testing.T) {
+func TestSpecialFiles(t *testing.T) { testenv.Virtual(t, testSpecialFiles) }
+
+func testSpecialFiles(t *testing.T) {
 	l := newLeader(t)
 	must := proto.WriteType(dfs.WriteMustCache)
 	out, err := l.e.Create(background, asRoot, "/p", &proto.CreateFile{WriteType: must, Special: "fifo"})
@@ -147,7 +156,9 @@ func TestSpecialFiles(t *testing.T) {
 
 // TestSetGroupDirectories checks that children of a set-GID directory inherit its group, and that
 // subdirectories also inherit the bit.
-func TestSetGroupDirectories(t *testing.T) {
+func TestSetGroupDirectories(t *testing.T) { testenv.Virtual(t, testSetGroupDirectories) }
+
+func testSetGroupDirectories(t *testing.T) {
 	l := newLeader(t)
 	ann := Request{Identity: dfs.Identity{User: "ann", Groups: []string{"staff"}}, Superuser: "root"}
 	for dir, c := range map[dfs.Path]struct {

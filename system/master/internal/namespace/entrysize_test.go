@@ -9,12 +9,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
 // TestLargeTransactions checks that a transaction that fits no entry fails alone, and that one that
 // does not fit the open batch takes the next.
-func TestLargeTransactions(t *testing.T) {
+func TestLargeTransactions(t *testing.T) { testenv.Virtual(t, testLargeTransactions) }
+
+func testLargeTransactions(t *testing.T) {
 	l := newLeader(t)
 	put := func(bytes int) error {
 		_, err := l.e.do(background, Request{More: 1}, nil, func(t *txn) error {
@@ -78,7 +81,9 @@ func (l *leader) largeFiles(t *testing.T) (paths []dfs.Path) {
 
 // TestCloseLargeSession checks that a session can end although neither its open writes nor the lock
 // records that it shares fit into one entry.
-func TestCloseLargeSession(t *testing.T) {
+func TestCloseLargeSession(t *testing.T) { testenv.Virtual(t, testCloseLargeSession) }
+
+func testCloseLargeSession(t *testing.T) {
 	l := newLeader(t)
 	closing := l.sessionOn(t, 1, "root")
 	other := l.sessionOn(t, 2, "root")
@@ -117,7 +122,9 @@ func TestCloseLargeSession(t *testing.T) {
 }
 
 // TestSyncLargeInodes checks that both kinds of sync split changes that exceed one entry.
-func TestSyncLargeInodes(t *testing.T) {
+func TestSyncLargeInodes(t *testing.T) { testenv.Virtual(t, testSyncLargeInodes) }
+
+func testSyncLargeInodes(t *testing.T) {
 	l := newLeader(t)
 	paths := l.largeFiles(t)
 	var entries []SyncEntry

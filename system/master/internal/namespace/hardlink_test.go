@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -66,7 +67,9 @@ func newLinkPermissionLeader(t *testing.T) *leader {
 // TestLinkPermissions checks that Link follows Linux's protected_hardlinks rules: the caller needs
 // write access to the target directory, and must own the file or be able to read and write it. A
 // failed Link changes nothing.
-func TestLinkPermissions(t *testing.T) {
+func TestLinkPermissions(t *testing.T) { testenv.Virtual(t, testLinkPermissions) }
+
+func testLinkPermissions(t *testing.T) {
 	l := newLinkPermissionLeader(t)
 	for _, c := range []struct {
 		user     string
@@ -126,7 +129,9 @@ func TestLinkPermissions(t *testing.T) {
 // TestLinkLimit checks the limit on a file's hard links, whichever link is the source of the new
 // one. It also checks that the links of an abandoned file are purged in bounded steps, and that a
 // follower reaches the same state.
-func TestLinkLimit(t *testing.T) {
+func TestLinkLimit(t *testing.T) { testenv.Virtual(t, testLinkLimit) }
+
+func testLinkLimit(t *testing.T) {
 	l := newLeader(t)
 	l.mkdir(t, "/d/e")
 	f := l.create(t, asRoot, "/f", dfs.WriteMustCache)
@@ -219,7 +224,7 @@ func TestDanglingLinks(t *testing.T) {
 			return Outcome{Proposal: out.Proposal}, err
 		}, dfs.Stale},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			l := newLeader(t)
 			l.mkdir(t, "/d/e")
 			l.complete(t, asRoot, l.create(t, asRoot, "/other", dfs.WriteMustCache))
@@ -331,7 +336,9 @@ func (l *leader) changeTree(t *testing.T, rng *rand.Rand) (out Outcome, err erro
 
 // TestDirectoryLinkCounts checks each directory's link count after random operations. The count is
 // 1, meaning unknown, if the directory is not loaded or has no count record.
-func TestDirectoryLinkCounts(t *testing.T) {
+func TestDirectoryLinkCounts(t *testing.T) { testenv.Virtual(t, testDirectoryLinkCounts) }
+
+func testDirectoryLinkCounts(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 21))
 		l := newLeader(t)
@@ -455,7 +462,7 @@ func TestHardLinksFollowMount(t *testing.T) {
 			return errors.Join(sync(gone("f"))(l), sync(file("g", 7))(l))
 		}, "g:v1*1", n},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			l := newLeader(t)
 			l.mount(t, "/m", false)
 			l.mount(t, "/n", false)
@@ -519,7 +526,7 @@ func TestHardLinkRetries(t *testing.T) {
 			return b.e.Rename(background, r, "/f", "/g", &proto.Rename{}, nil)
 		}, "/g", "f:v1*1"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			b := newAccessFixture(t)
 			f := b.complete(t, asRoot, b.create(t, asRoot, "/f", dfs.WriteMustCache))
 			out, err := b.e.Link(background, asRoot, "/f", "/g")
@@ -552,7 +559,9 @@ func TestHardLinkRetries(t *testing.T) {
 
 // TestHardLinksOnBrokenDisk checks that operations on a hard link fail without effect if the file's
 // inode cannot be read, instead of treating the file as deleted.
-func TestHardLinksOnBrokenDisk(t *testing.T) {
+func TestHardLinksOnBrokenDisk(t *testing.T) { testenv.Virtual(t, testHardLinksOnBrokenDisk) }
+
+func testHardLinksOnBrokenDisk(t *testing.T) {
 	l, s := newFailing(t)
 	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	l.complete(t, asRoot, l.create(t, asRoot, "/other", dfs.WriteMustCache))

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -329,7 +330,7 @@ func (op *nameOp) run(t *testing.T, s fileState, user string, mode uint32, by df
 // entered both before and after the links were created.
 func TestAllLinksAreEquivalent(t *testing.T) {
 	for _, op := range nameOps {
-		t.Run(op.name, func(t *testing.T) {
+		testenv.RunVirtual(t, op.name, func(t *testing.T) {
 			for i, want := range op.want {
 				user, mode := []string{"ann", "bob"}[i%2], []uint32{0o777, 0o1777}[i/2]
 				for _, by := range threeNames[:2] {

@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal/memjournal"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // hasIntent reports whether a retry of r finds an intent.
@@ -21,7 +22,9 @@ func (l *leader) hasIntent(t *testing.T, r Request) bool {
 
 // TestIntents checks that only retries of the same mutation find its intent record. The record must
 // exist from LogIntent until the mutation is logged, DropIntent is called, or the session ends.
-func TestIntents(t *testing.T) {
+func TestIntents(t *testing.T) { testenv.Virtual(t, testIntents) }
+
+func testIntents(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 1)
@@ -78,7 +81,9 @@ func TestIntents(t *testing.T) {
 }
 
 // TestNoIntentWithoutSession checks that no intent is logged for a request that cannot be retried.
-func TestNoIntentWithoutSession(t *testing.T) {
+func TestNoIntentWithoutSession(t *testing.T) { testenv.Virtual(t, testNoIntentWithoutSession) }
+
+func testNoIntentWithoutSession(t *testing.T) {
 	l := newLeader(t)
 	for _, r := range []Request{asRoot, {Session: l.session(t, 1)}, {Sequence: 3}} {
 		if err := l.e.LogIntent(background, &r, nil); err != nil || r.HasIntent || l.hasIntent(t, r) {
@@ -90,7 +95,9 @@ func TestNoIntentWithoutSession(t *testing.T) {
 
 // TestIntentSurvivesFailover checks that the next leader finds the intent record of an interrupted
 // mkdir, and that the retry gives the existing directory the requested attributes.
-func TestIntentSurvivesFailover(t *testing.T) {
+func TestIntentSurvivesFailover(t *testing.T) { testenv.Virtual(t, testIntentSurvivesFailover) }
+
+func testIntentSurvivesFailover(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 1)
@@ -136,7 +143,9 @@ func TestIntentSurvivesFailover(t *testing.T) {
 
 // TestAcknowledge checks that Acknowledge records a result for a change that an earlier attempt
 // made. The result of a removal has no inode.
-func TestAcknowledge(t *testing.T) {
+func TestAcknowledge(t *testing.T) { testenv.Virtual(t, testAcknowledge) }
+
+func testAcknowledge(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 1)
@@ -157,7 +166,9 @@ func TestAcknowledge(t *testing.T) {
 }
 
 // TestIntentOfAnotherOperation checks that a client cannot pass a new operation off as a retry.
-func TestIntentOfAnotherOperation(t *testing.T) {
+func TestIntentOfAnotherOperation(t *testing.T) { testenv.Virtual(t, testIntentOfAnotherOperation) }
+
+func testIntentOfAnotherOperation(t *testing.T) {
 	mkdir := func(path string) *proto.Operation {
 		return &proto.Operation{Kind: &proto.Operation_MakeDirectory{MakeDirectory: &proto.MakeDirectory{Path: path}}}
 	}

@@ -265,7 +265,9 @@ func (c *permissionComparison) chown(user string, p dfs.Path) (out Outcome, fore
 // TestPermissionsMatchKernel checks that Forebay and the local file system allow the same
 // operations, including in sticky and unsearchable directories. Error codes are not compared,
 // because an operation can fail for several reasons.
-func TestPermissionsMatchKernel(t *testing.T) {
+func TestPermissionsMatchKernel(t *testing.T) { testenv.Virtual(t, testPermissionsMatchKernel) }
+
+func testPermissionsMatchKernel(t *testing.T) {
 	k := newKernel(t)
 	users := []string{"root", "ann", "ann", "bob", "bob", "eve"}
 	base, allowed := k.root, 0

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // sessionOn opens a session and returns a Request of user in it.
@@ -48,7 +49,9 @@ func fileLock(exclusive bool, start, end uint64) *proto.FileLock {
 // TestLockDelegation checks that the first session to lock a file gets a delegation (the right to
 // grant locks locally) until another session requests a lock. Both sessions can then hold
 // compatible locks, and the last one remaining gets a delegation again.
-func TestLockDelegation(t *testing.T) {
+func TestLockDelegation(t *testing.T) { testenv.Virtual(t, testLockDelegation) }
+
+func testLockDelegation(t *testing.T) {
 	l := newLeader(t)
 	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	a, b := l.sessionOn(t, 1, "root"), l.sessionOn(t, 2, "root")
@@ -94,7 +97,9 @@ func TestLockDelegation(t *testing.T) {
 
 // TestLockPermissions checks that locking a file requires read or write permission, and that the
 // number of locks is limited.
-func TestLockPermissions(t *testing.T) {
+func TestLockPermissions(t *testing.T) { testenv.Virtual(t, testLockPermissions) }
+
+func testLockPermissions(t *testing.T) {
 	l := newLeader(t)
 	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	for i, c := range []struct {
@@ -124,7 +129,9 @@ func TestLockPermissions(t *testing.T) {
 // TestLocksOfRandomSessions checks after each random operation that no two sessions hold
 // conflicting locks, that a delegation is exclusive, that deleted files and closed sessions have no
 // locks, and that the records match the leader's table.
-func TestLocksOfRandomSessions(t *testing.T) {
+func TestLocksOfRandomSessions(t *testing.T) { testenv.Virtual(t, testLocksOfRandomSessions) }
+
+func testLocksOfRandomSessions(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		l := newLeader(t)
@@ -197,7 +204,9 @@ func TestLocksOfRandomSessions(t *testing.T) {
 
 // TestLocksOfMissingSessions checks that loadLocks ignores the locks of sessions that no longer
 // exist.
-func TestLocksOfMissingSessions(t *testing.T) {
+func TestLocksOfMissingSessions(t *testing.T) { testenv.Virtual(t, testLocksOfMissingSessions) }
+
+func testLocksOfMissingSessions(t *testing.T) {
 	m := newLeader(t).tee.StateMachine
 	if err := m.store.Apply(m.store.AppliedIndex()+1, func(b inodestore.Batch) {
 		b.PutRecord(inodestore.TableLock, idKey(7), encodeLockSets([]lockSet{{session: 99, delegated: true}}))
@@ -212,6 +221,10 @@ func TestLocksOfMissingSessions(t *testing.T) {
 // TestExpireLocksRechecksSilence checks that a client keeps its locks if it contacts the leader
 // just before they expire.
 func TestExpireLocksRechecksSilence(t *testing.T) {
+	testenv.Virtual(t, testExpireLocksRechecksSilence)
+}
+
+func testExpireLocksRechecksSilence(t *testing.T) {
 	l := newLeader(t)
 	f := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	a := l.sessionOn(t, 1, "root")
@@ -231,7 +244,9 @@ func TestExpireLocksRechecksSilence(t *testing.T) {
 }
 
 // TestLocksBlockMountSwap checks that a migration cannot give a locked file's path to another file.
-func TestLocksBlockMountSwap(t *testing.T) {
+func TestLocksBlockMountSwap(t *testing.T) { testenv.Virtual(t, testLocksBlockMountSwap) }
+
+func testLocksBlockMountSwap(t *testing.T) {
 	l := newLeader(t)
 	applied := func(out Outcome, err error) {
 		t.Helper()

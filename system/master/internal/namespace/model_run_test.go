@@ -21,6 +21,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -750,7 +751,9 @@ func FuzzDecodeUsage(f *testing.F) {
 }
 
 // TestModel checks that every result and the final tree match the model, despite failovers.
-func TestModel(t *testing.T) {
+func TestModel(t *testing.T) { testenv.Virtual(t, testModel) }
+
+func testModel(t *testing.T) {
 	failovers, replays := 0, 0
 	for seed := range uint64(30) {
 		tr := newTrial(t, seed)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // proposed is an entry that has been added to an overlay.
@@ -19,7 +20,9 @@ type proposed struct {
 // TestOverlayModel checks that the overlay always shows the state after the last proposal,
 // regardless of which entries are applied and in which order they are removed from the overlay. The
 // overlay must end up empty.
-func TestOverlayModel(t *testing.T) {
+func TestOverlayModel(t *testing.T) { testenv.Virtual(t, testOverlayModel) }
+
+func testOverlayModel(t *testing.T) {
 	for seed := range uint64(5) {
 		rng := rand.New(rand.NewPCG(seed, 2))
 		store := newStore(t)
@@ -125,7 +128,9 @@ func TestOverlayModel(t *testing.T) {
 
 // TestPendingWritesOfASession checks that openWrites returns a session's pending open writes in
 // inode order.
-func TestPendingWritesOfASession(t *testing.T) {
+func TestPendingWritesOfASession(t *testing.T) { testenv.Virtual(t, testPendingWritesOfASession) }
+
+func testPendingWritesOfASession(t *testing.T) {
 	o := newOverlay(newStore(t))
 	note := func(sequence uint64, table inodestore.Table, inode uint64, value []byte) {
 		o.note(&effect{kind: effectPutRecord, table: table, key: idKey(inode), value: value}, sequence)

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -100,7 +101,9 @@ func (l *leader) purge(t *testing.T) {
 
 // TestFullSessionRecovers checks that a session at its result limit can still replay results, and
 // that a new request succeeds if it acknowledges earlier ones.
-func TestFullSessionRecovers(t *testing.T) {
+func TestFullSessionRecovers(t *testing.T) { testenv.Virtual(t, testFullSessionRecovers) }
+
+func testFullSessionRecovers(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 4)
@@ -141,7 +144,9 @@ func TestFullSessionRecovers(t *testing.T) {
 
 // TestAcknowledgingTooMuch checks that a request's result is recorded even if its AckedBelow
 // exceeds its own sequence number.
-func TestAcknowledgingTooMuch(t *testing.T) {
+func TestAcknowledgingTooMuch(t *testing.T) { testenv.Virtual(t, testAcknowledgingTooMuch) }
+
+func testAcknowledgingTooMuch(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	r.Session = l.session(t, 4)
@@ -157,7 +162,9 @@ func TestAcknowledgingTooMuch(t *testing.T) {
 
 // TestIDsStayReserved checks that the reservation of a new range of inode IDs is logged even if the
 // operation that first needed the range failed.
-func TestIDsStayReserved(t *testing.T) {
+func TestIDsStayReserved(t *testing.T) { testenv.Virtual(t, testIDsStayReserved) }
+
+func testIDsStayReserved(t *testing.T) {
 	l := newLeader(t)
 	l.e.mu.Lock()
 	l.e.nextID = l.e.reserved
@@ -181,7 +188,9 @@ func TestIDsStayReserved(t *testing.T) {
 // TestMkdirMarksItsParents checks that parents created in the under store by a recursive mkdir are
 // marked persisted. Otherwise a removal would leave them in the store, and a sync would restore
 // them.
-func TestMkdirMarksItsParents(t *testing.T) {
+func TestMkdirMarksItsParents(t *testing.T) { testenv.Virtual(t, testMkdirMarksItsParents) }
+
+func testMkdirMarksItsParents(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	out, err := l.e.MakeDirectory(background, asRoot, "/m/kept", &proto.MakeDirectory{}, false)
@@ -198,7 +207,9 @@ func TestMkdirMarksItsParents(t *testing.T) {
 
 // TestResultsIncludeInode checks that the results of no-op mutations include the inode ID, from
 // which a replay rebuilds the reply.
-func TestResultsIncludeInode(t *testing.T) {
+func TestResultsIncludeInode(t *testing.T) { testenv.Virtual(t, testResultsIncludeInode) }
+
+func testResultsIncludeInode(t *testing.T) {
 	l := newLeader(t)
 	d := l.mkdir(t, "/d")
 	out, err := l.e.MakeDirectory(background, asRoot, "/d", &proto.MakeDirectory{Recursive: true}, false)
@@ -217,6 +228,10 @@ func TestResultsIncludeInode(t *testing.T) {
 // TestPurgeRemovesPendingRecords checks that Purge deletes a removed file's records even if they
 // are proposed but not yet applied.
 func TestPurgeRemovesPendingRecords(t *testing.T) {
+	testenv.Virtual(t, testPurgeRemovesPendingRecords)
+}
+
+func testPurgeRemovesPendingRecords(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/m/d")
@@ -251,6 +266,10 @@ func TestPurgeRemovesPendingRecords(t *testing.T) {
 // TestCloseSessionAbandonsPendingWrites checks that CloseSession also abandons writes that are not
 // applied yet, and that no write can start once it is proposed.
 func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
+	testenv.Virtual(t, testCloseSessionAbandonsPendingWrites)
+}
+
+func testCloseSessionAbandonsPendingWrites(t *testing.T) {
 	l := newLeader(t)
 	r := asRoot
 	for round := range 20 {
@@ -295,6 +314,10 @@ func TestCloseSessionAbandonsPendingWrites(t *testing.T) {
 // TestWritesBelongToTheirSession checks that only a write's own session and user can complete or
 // abandon it.
 func TestWritesBelongToTheirSession(t *testing.T) {
+	testenv.Virtual(t, testWritesBelongToTheirSession)
+}
+
+func testWritesBelongToTheirSession(t *testing.T) {
 	l := newLeader(t)
 	ann := Request{Identity: dfs.Identity{User: "ann"}, Superuser: "root", Session: l.session(t, 1), Sequence: 1}
 	mode := uint32(0o777)
@@ -334,7 +357,9 @@ func TestWritesBelongToTheirSession(t *testing.T) {
 
 // TestOutOfRangeNumbers checks that invalid numbers are rejected before a conversion can truncate
 // them.
-func TestOutOfRangeNumbers(t *testing.T) {
+func TestOutOfRangeNumbers(t *testing.T) { testenv.Virtual(t, testOutOfRangeNumbers) }
+
+func testOutOfRangeNumbers(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 
@@ -386,7 +411,9 @@ func TestOutOfRangeNumbers(t *testing.T) {
 }
 
 // TestTTLKeysSort checks that TTL keys sort by expiry time without overflow, even at extreme times.
-func TestTTLKeysSort(t *testing.T) {
+func TestTTLKeysSort(t *testing.T) { testenv.Virtual(t, testTTLKeysSort) }
+
+func testTTLKeysSort(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
 	times := []time.Time{
 		time.Unix(math.MinInt64/2, 0), time.Unix(0, math.MinInt64), time.Unix(-1, 0), time.Unix(0, 1), now,
@@ -424,7 +451,9 @@ func TestTTLKeysSort(t *testing.T) {
 
 // TestOnlyIf checks that a request with OnlyIf does not affect another file that has since taken
 // the path.
-func TestOnlyIf(t *testing.T) {
+func TestOnlyIf(t *testing.T) { testenv.Virtual(t, testOnlyIf) }
+
+func testOnlyIf(t *testing.T) {
 	l := newLeader(t)
 	old := l.complete(t, asRoot, l.create(t, asRoot, "/f", dfs.WriteMustCache))
 	out, err := l.e.Remove(background, asRoot, "/f", &proto.Remove{}, nil)
@@ -446,6 +475,10 @@ func TestOnlyIf(t *testing.T) {
 // TestSyncKeepsDirectoryWithUnpersistedFiles checks that a directory that has vanished from the
 // under store is kept while it contains unpersisted files.
 func TestSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
+	testenv.Virtual(t, testSyncKeepsDirectoryWithUnpersistedFiles)
+}
+
+func testSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 
@@ -482,6 +515,10 @@ func TestSyncKeepsDirectoryWithUnpersistedFiles(t *testing.T) {
 // TestClosedEvaluatorProposesNothing checks that nothing is proposed after Close returns, which the
 // next leader's barrier relies on.
 func TestClosedEvaluatorProposesNothing(t *testing.T) {
+	testenv.Virtual(t, testClosedEvaluatorProposesNothing)
+}
+
+func testClosedEvaluatorProposesNothing(t *testing.T) {
 	l := newLeader(t)
 	for i := range 50 {
 		_, _ = l.e.MakeDirectory(background, asRoot, dfs.Path(fmt.Sprintf("/%d", i)), &proto.MakeDirectory{}, false)
@@ -498,7 +535,9 @@ func TestClosedEvaluatorProposesNothing(t *testing.T) {
 }
 
 // TestCanceledPathLockWaiters checks that canceled waiters for a path lock use no memory.
-func TestCanceledPathLockWaiters(t *testing.T) {
+func TestCanceledPathLockWaiters(t *testing.T) { testenv.Virtual(t, testCanceledPathLockWaiters) }
+
+func testCanceledPathLockWaiters(t *testing.T) {
 	l := newLeader(t)
 	lock, err := l.e.LockPaths(background, "/a")
 	if err != nil {
@@ -524,7 +563,9 @@ func TestCanceledPathLockWaiters(t *testing.T) {
 }
 
 // TestEntriesAreBoundedInBytes checks that a batch of large effects is closed at maxBatchBytes.
-func TestEntriesAreBoundedInBytes(t *testing.T) {
+func TestEntriesAreBoundedInBytes(t *testing.T) { testenv.Virtual(t, testEntriesAreBoundedInBytes) }
+
+func testEntriesAreBoundedInBytes(t *testing.T) {
 	l := newLeader(t)
 	var last Outcome
 	for i := range 400 {
@@ -568,7 +609,9 @@ func TestNameCacheIsBounded(t *testing.T) {
 	}
 }
 
-func TestSyncHandlesExtremeSizes(t *testing.T) {
+func TestSyncHandlesExtremeSizes(t *testing.T) { testenv.Virtual(t, testSyncHandlesExtremeSizes) }
+
+func testSyncHandlesExtremeSizes(t *testing.T) {
 	l := newLeader(t)
 	l.mount(t, "/m", false)
 	_, err := l.e.SyncChildren(background, nil, "/m", []SyncEntry{
@@ -588,7 +631,9 @@ func TestSyncHandlesExtremeSizes(t *testing.T) {
 }
 
 // TestApplyEmptyGroup checks that Apply accepts zero entries.
-func TestApplyEmptyGroup(t *testing.T) {
+func TestApplyEmptyGroup(t *testing.T) { testenv.Virtual(t, testApplyEmptyGroup) }
+
+func testApplyEmptyGroup(t *testing.T) {
 	l := newLeader(t)
 	if errs := l.tee.StateMachine.Apply(nil); len(errs) != 0 {
 		t.Errorf("%v", errs)
@@ -638,7 +683,9 @@ func FuzzDecodeRecords(f *testing.F) {
 
 // TestVeryDeepTree checks that a tree that renames have nested beyond the longest path is not taken
 // for a cycle, which let any user crash the leader.
-func TestVeryDeepTree(t *testing.T) {
+func TestVeryDeepTree(t *testing.T) { testenv.Virtual(t, testVeryDeepTree) }
+
+func testVeryDeepTree(t *testing.T) {
 	const depth = dfs.MaxPathBytes + 10
 	l := newLeader(t)
 	top, next := dfs.Path("/a"), dfs.Path("/b")

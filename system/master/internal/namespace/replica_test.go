@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // tee is a state machine that records the entries it applies, so that tests can replay them on
@@ -185,7 +186,9 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 
 // TestReplicasConverge checks that a follower reaches the leader's state when it decodes the
 // entries, applies them in different groups, and restarts at random.
-func TestReplicasConverge(t *testing.T) {
+func TestReplicasConverge(t *testing.T) { testenv.Virtual(t, testReplicasConverge) }
+
+func testReplicasConverge(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 9))
 		l := newLeader(t)
@@ -262,7 +265,9 @@ func firstDifference(got, want string) string {
 }
 
 // TestGapIsRefused checks that an entry whose predecessor was lost has no effect.
-func TestGapIsRefused(t *testing.T) {
+func TestGapIsRefused(t *testing.T) { testenv.Virtual(t, testGapIsRefused) }
+
+func testGapIsRefused(t *testing.T) {
 	m := newTestStateMachine(t, host.NewReal())
 	entry := func(index, epoch, sequence uint64) journal.Entry {
 		e := effect{
@@ -362,7 +367,9 @@ func TestLargeInodeInEntry(t *testing.T) {
 
 // TestNameCacheNeverHidesAName checks lookups in a directory before and after the name cache loads
 // its names.
-func TestNameCacheNeverHidesAName(t *testing.T) {
+func TestNameCacheNeverHidesAName(t *testing.T) { testenv.Virtual(t, testNameCacheNeverHidesAName) }
+
+func testNameCacheNeverHidesAName(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
@@ -423,7 +430,9 @@ func TestNameCacheNeverHidesAName(t *testing.T) {
 
 // TestPathLocksExclude checks that a path lock blocks conflicting paths, but not unrelated paths or
 // its holder.
-func TestPathLocksExclude(t *testing.T) {
+func TestPathLocksExclude(t *testing.T) { testenv.Virtual(t, testPathLocksExclude) }
+
+func testPathLocksExclude(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
@@ -466,7 +475,9 @@ func TestPathLocksExclude(t *testing.T) {
 }
 
 // TestFailedCommitEndsTheEpoch checks that all calls fail after the journal has lost an entry.
-func TestFailedCommitEndsTheEpoch(t *testing.T) {
+func TestFailedCommitEndsTheEpoch(t *testing.T) { testenv.Virtual(t, testFailedCommitEndsTheEpoch) }
+
+func testFailedCommitEndsTheEpoch(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	r := Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}
@@ -484,7 +495,9 @@ func TestFailedCommitEndsTheEpoch(t *testing.T) {
 	}
 }
 
-func TestSessionBounds(t *testing.T) {
+func TestSessionBounds(t *testing.T) { testenv.Virtual(t, testSessionBounds) }
+
+func testSessionBounds(t *testing.T) {
 	l := newLeader(t)
 	ctx := context.Background()
 	proposal, id, err := l.e.OpenSession(ctx, security.Unrestricted, 3, strings.Repeat("x", 1000))

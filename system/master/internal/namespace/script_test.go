@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -27,19 +28,23 @@ import (
 // -rewrite` and review the diff.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
-		s := newScript(t)
-		defer s.close()
+		testenv.Virtual(t, func(t *testing.T) { runScript(t, path) })
+	})
+}
 
-		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
-			var out strings.Builder
-			for line := range strings.SplitSeq(d.Input, "\n") {
-				if output := s.line(line); output != "" {
-					fmt.Fprintln(&out, output)
-				}
+func runScript(t *testing.T, path string) {
+	s := newScript(t)
+	defer s.close()
+
+	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
+		var out strings.Builder
+		for line := range strings.SplitSeq(d.Input, "\n") {
+			if output := s.line(line); output != "" {
+				fmt.Fprintln(&out, output)
 			}
-			s.checkClean(t)
-			return out.String()
-		})
+		}
+		s.checkClean(t)
+		return out.String()
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // newStore returns an in-memory inode store.
@@ -25,7 +26,9 @@ func newStore(t testing.TB) inodestore.Store {
 
 // TestSessionResultsModel checks that a running replica and a restarted one hold exactly the
 // unacknowledged results, and that fully acknowledged records are deleted.
-func TestSessionResultsModel(t *testing.T) {
+func TestSessionResultsModel(t *testing.T) { testenv.Virtual(t, testSessionResultsModel) }
+
+func testSessionResultsModel(t *testing.T) {
 	for seed := range uint64(10) {
 		rng := rand.New(rand.NewPCG(seed, 7))
 		store := newStore(t)

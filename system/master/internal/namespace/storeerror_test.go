@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -91,7 +92,9 @@ func newFailing(t *testing.T) (*leader, *failingStore) {
 // TestQueueWithUnreadableEntry checks that PersistQueue fails if a queued file or its directory
 // cannot be read. A short page would look like the end of the queue, and an unmount could then drop
 // unpersisted files.
-func TestQueueWithUnreadableEntry(t *testing.T) {
+func TestQueueWithUnreadableEntry(t *testing.T) { testenv.Virtual(t, testQueueWithUnreadableEntry) }
+
+func testQueueWithUnreadableEntry(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/m/dir")
@@ -120,7 +123,9 @@ func TestQueueWithUnreadableEntry(t *testing.T) {
 
 // TestBrokenDisk checks that every operation returns a read error of the inode store instead of
 // treating the entry as absent, which could make a create hide an existing file.
-func TestBrokenDisk(t *testing.T) {
+func TestBrokenDisk(t *testing.T) { testenv.Virtual(t, testBrokenDisk) }
+
+func testBrokenDisk(t *testing.T) {
 	l, s := newFailing(t)
 	l.mount(t, "/m", false)
 	l.mkdir(t, "/d")
@@ -213,7 +218,9 @@ func TestBrokenDisk(t *testing.T) {
 
 // TestApplyPanicsOnWriteError checks that a replica that cannot write an entry's effects panics
 // with advice for the operator.
-func TestApplyPanicsOnWriteError(t *testing.T) {
+func TestApplyPanicsOnWriteError(t *testing.T) { testenv.Virtual(t, testApplyPanicsOnWriteError) }
+
+func testApplyPanicsOnWriteError(t *testing.T) {
 	l, s := newFailing(t)
 	l.e.Close()
 	s.full = true
@@ -231,7 +238,9 @@ func TestApplyPanicsOnWriteError(t *testing.T) {
 }
 
 // TestDamagedRecords checks that malformed records cause errors.
-func TestDamagedRecords(t *testing.T) {
+func TestDamagedRecords(t *testing.T) { testenv.Virtual(t, testDamagedRecords) }
+
+func testDamagedRecords(t *testing.T) {
 	for name, put := range map[string]func(b inodestore.Batch){
 		"mount":   func(b inodestore.Batch) { b.PutRecord(inodestore.TableMount, idKey(5), []byte("{")) },
 		"results": func(b inodestore.Batch) { b.PutRecord(inodestore.TableSession, resultsKey(5, 1), []byte{0xff}) },

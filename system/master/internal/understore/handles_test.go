@@ -12,13 +12,16 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
 // TestStoresAgainstModel checks, for random sequences of mounts, uses and unmounts, that exactly
 // one handle is open for each mount in use.
-func TestStoresAgainstModel(t *testing.T) {
+func TestStoresAgainstModel(t *testing.T) { testenv.Virtual(t, testStoresAgainstModel) }
+
+func testStoresAgainstModel(t *testing.T) {
 	h := host.NewReal()
 	ctx := context.Background()
 	for seed := range uint64(20) {
@@ -82,7 +85,9 @@ func TestStoresAgainstModel(t *testing.T) {
 
 // TestStoresAreOpenedOnce checks that concurrent callers share one handle, failures are not cached,
 // a canceled caller does not wait, and an unmount closes the handle.
-func TestStoresAreOpenedOnce(t *testing.T) {
+func TestStoresAreOpenedOnce(t *testing.T) { testenv.Virtual(t, testStoresAreOpenedOnce) }
+
+func testStoresAreOpenedOnce(t *testing.T) {
 	h := host.NewReal()
 	var opened, closed atomic.Int64
 	fail, pass := true, make(chan struct{})

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 )
@@ -41,7 +42,9 @@ func (l *growingStore) Remove(ctx context.Context, path string) error {
 }
 
 // TestRemoveTreeCatchesUp checks that entries which appear during a tree's removal are removed too.
-func TestRemoveTreeCatchesUp(t *testing.T) {
+func TestRemoveTreeCatchesUp(t *testing.T) { testenv.Virtual(t, testRemoveTreeCatchesUp) }
+
+func testRemoveTreeCatchesUp(t *testing.T) {
 	h := host.NewReal()
 	ctx := context.Background()
 	s := &growingStore{Store: mem.New(h), late: 3}
@@ -138,6 +141,10 @@ func there(s ufs.Store, path string) bool {
 // returned, children go before their parents, nothing outside the tree is removed, and a second run
 // finishes the job.
 func TestRemoveTreeFailsAtEachCall(t *testing.T) {
+	testenv.Virtual(t, testRemoveTreeFailsAtEachCall)
+}
+
+func testRemoveTreeFailsAtEachCall(t *testing.T) {
 	h := host.NewReal()
 	ctx := context.Background()
 	for n := 0; ; n++ {
@@ -221,7 +228,9 @@ func TestRemoveTreeRetries(t *testing.T) {
 }
 
 // TestRemoveTreeGivesUp checks that a removal stops when its context ends or a listing fails.
-func TestRemoveTreeGivesUp(t *testing.T) {
+func TestRemoveTreeGivesUp(t *testing.T) { testenv.Virtual(t, testRemoveTreeGivesUp) }
+
+func testRemoveTreeGivesUp(t *testing.T) {
 	h := host.NewReal()
 	ctx := context.Background()
 	s := &refusing{Store: mem.New(h), op: "remove", path: "d", kind: dfs.NotEmpty}

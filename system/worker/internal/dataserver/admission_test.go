@@ -10,10 +10,13 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestStreamsPerUser checks that a gateway's user who names many mounts leaves streams to another.
-func TestStreamsPerUser(t *testing.T) {
+func TestStreamsPerUser(t *testing.T) { testenv.Virtual(t, testStreamsPerUser) }
+
+func testStreamsPerUser(t *testing.T) {
 	const perMount = 8
 	h := host.NewReal()
 	s := &Server{Gate: overload.NewGate(h)}

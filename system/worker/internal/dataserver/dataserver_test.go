@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -84,7 +85,6 @@ func file(inode uint64, length int64) *proto.FileRef { return workertest.Ref(ino
 // TestWriteRead writes a file with each write type and checks that the file reads back correctly,
 // from the cache or from the under store.
 func TestWriteRead(t *testing.T) {
-	c := start(t, 100*mib)
 	content := random(5*mib + 321)
 	for i, test := range []struct {
 		name         string
@@ -94,7 +94,8 @@ func TestWriteRead(t *testing.T) {
 		{"MUST_CACHE", dfs.WriteMustCache, false, true}, {"ASYNC_THROUGH", dfs.WriteAsyncThrough, false, true},
 		{"CACHE_THROUGH", dfs.WriteCacheThrough, true, true}, {"THROUGH", dfs.WriteThrough, true, false},
 	} {
-		t.Run(test.name, func(t *testing.T) {
+		testenv.RunVirtual(t, test.name, func(t *testing.T) {
+			c := start(t, 100*mib)
 			ref := file(uint64(i+1), int64(len(content)))
 			header := &proto.WriteHeader{
 				File: ref, ToUfs: test.toUfs, WriteType: proto.WriteType(test.writeType),
@@ -135,7 +136,6 @@ func TestWriteRead(t *testing.T) {
 // TestBrokenWrites checks that a truncated, corrupted or malformed write fails with the right kind
 // and leaves nothing behind.
 func TestBrokenWrites(t *testing.T) {
-	c := start(t, 100*mib)
 	content := random(3 * mib)
 
 	tests := []struct {
@@ -162,23 +162,26 @@ func TestBrokenWrites(t *testing.T) {
 	}
 
 	for _, test := range tests {
-		t.Run(test.name, func(t *testing.T) {
+		testenv.RunVirtual(t, test.name, func(t *testing.T) {
+			c := start(t, 100*mib)
 			_, err := c.upload(test.header, content, mib, test.last, test.change)
 			if !dfs.IsKind(err, test.kind) {
 				t.Errorf("got %v, want %v", err, test.kind)
 			}
-		})
-	}
 
-	workertest.WaitFor(t, "the space to be released", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
-	for e, err := range c.ufs.List(t.Context(), "", "") {
-		t.Errorf("left in the under store: %+v, %v", e, err)
+			workertest.WaitFor(t, "the space to be released", func() bool { return c.store.Tiers()[0].UsedBytes == 0 })
+			for e, err := range c.ufs.List(t.Context(), "", "") {
+				t.Errorf("left in the under store: %+v, %v", e, err)
+			}
+		})
 	}
 }
 
 // TestFullCache checks that when the cache is full, a write-through succeeds uncached and a
 // cache-only write fails.
-func TestFullCache(t *testing.T) {
+func TestFullCache(t *testing.T) { testenv.Virtual(t, testFullCache) }
+
+func testFullCache(t *testing.T) {
 	c := start(t, 2*mib+52<<10) // two pages, their meta file and the spare space
 	over := file(1, 0)
 
@@ -203,7 +206,9 @@ func TestFullCache(t *testing.T) {
 }
 
 // TestRanges checks a request with many small ranges, and the Check RPC.
-func TestRanges(t *testing.T) {
+func TestRanges(t *testing.T) { testenv.Virtual(t, testRanges) }
+
+func testRanges(t *testing.T) {
 	c := start(t, 100*mib)
 	content := random(9 * mib)
 	e := ufstest.Put(t.Context(), t, c.ufs, "dir/7", content)
@@ -232,7 +237,9 @@ func TestRanges(t *testing.T) {
 
 // TestPrefetchBatch checks that the ranges of a batch succeed or fail independently, and that
 // the batch size is bounded.
-func TestPrefetchBatch(t *testing.T) {
+func TestPrefetchBatch(t *testing.T) { testenv.Virtual(t, testPrefetchBatch) }
+
+func testPrefetchBatch(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()

@@ -6,12 +6,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
 // TestDecommissioning checks that a decommissioning worker rejects new writes, completes the one in
 // progress, and only then reports WritesStopped.
-func TestDecommissioning(t *testing.T) {
+func TestDecommissioning(t *testing.T) { testenv.Virtual(t, testDecommissioning) }
+
+func testDecommissioning(t *testing.T) {
 	c := start(t, 100*mib)
 	if c.server.WritesStopped() {
 		t.Error("WritesStopped before decommissioning")

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
@@ -24,7 +25,9 @@ func (c *cluster) hostileRequest(q *proto.ReadRequest) (n int, err error) {
 
 // TestHostileReads checks that malformed requests neither crash nor hang the server, return no
 // extra data, and do not affect later reads.
-func TestHostileReads(t *testing.T) {
+func TestHostileReads(t *testing.T) { testenv.Virtual(t, testHostileReads) }
+
+func testHostileReads(t *testing.T) {
 	c := start(t, 20*mib)
 	content := random(3*mib + 9)
 	e := ufstest.Put(t.Context(), t, c.ufs, "dir/1", content)
@@ -152,35 +155,41 @@ func FuzzRead(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, fileLength, blockSize, offset, length int64, persisted bool) {
-		if blockSize > 0 && blockSize < 10_000 {
-			blockSize += 10_000 // Smaller pages only slow the test down.
-		}
-
-		c := serve(t, 4*mib)
-		ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
-		r := file(1, fileLength)
-		r.BlockSize, r.Persisted = blockSize, persisted
-		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-		defer cancel()
-
-		a := &fakeReadStream{ctx: ctx}
-		err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length}, a)
-		if ctx.Err() != nil {
-			t.Error("the read did not finish")
-		}
-
-		if a.bytes > max(length, 0) ||
-			(err == nil && length > 0 && offset >= 0 && offset < fileLength &&
-				a.bytes != min(length, fileLength-offset)) {
-			t.Errorf("%d bytes, %v", a.bytes, err)
-		}
+		testenv.Virtual(t, func(t *testing.T) { fuzzRead(t, fileLength, blockSize, offset, length, persisted) })
 	})
+}
+
+func fuzzRead(t *testing.T, fileLength, blockSize, offset, length int64, persisted bool) {
+	if blockSize > 0 && blockSize < 10_000 {
+		blockSize += 10_000 // Smaller pages only slow the test down.
+	}
+
+	c := serve(t, 4*mib)
+	ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
+	r := file(1, fileLength)
+	r.BlockSize, r.Persisted = blockSize, persisted
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+
+	a := &fakeReadStream{ctx: ctx}
+	err := c.server.Read(&proto.ReadRequest{File: r, Offset: offset, Length: length}, a)
+	if ctx.Err() != nil {
+		t.Error("the read did not finish")
+	}
+
+	if a.bytes > max(length, 0) ||
+		(err == nil && length > 0 && offset >= 0 && offset < fileLength &&
+			a.bytes != min(length, fileLength-offset)) {
+		t.Errorf("%d bytes, %v", a.bytes, err)
+	}
 }
 
 // TestCutAtEveryMessage ends write streams after each message, by closing or canceling them. It
 // checks that no data is kept, that the reserved space is released, and that a later write
 // succeeds.
-func TestCutAtEveryMessage(t *testing.T) {
+func TestCutAtEveryMessage(t *testing.T) { testenv.Virtual(t, testCutAtEveryMessage) }
+
+func testCutAtEveryMessage(t *testing.T) {
 	c := start(t, 20*mib)
 	content := random(2*mib + 100)
 	for messages := range 5 {
@@ -225,7 +234,9 @@ func TestCutAtEveryMessage(t *testing.T) {
 }
 
 // TestSilentLoss checks that a write is rejected if any of its data would not be stored.
-func TestSilentLoss(t *testing.T) {
+func TestSilentLoss(t *testing.T) { testenv.Virtual(t, testSilentLoss) }
+
+func testSilentLoss(t *testing.T) {
 	c := start(t, 20*mib)
 	header := &proto.WriteHeader{File: file(1, 0), WriteType: proto.WriteType(dfs.WriteMustCache)}
 	if _, err := c.upload(header, random(mib), mib, true, func(m *proto.WriteRequest) {
@@ -262,21 +273,25 @@ func FuzzPlan(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, fileLength, blockSize int64, index uint32) {
-		if blockSize > 0 && blockSize < 10_000 {
-			blockSize += 10_000 // Smaller pages only slow the test down.
-		}
-
-		c := serve(t, 4*mib)
-		defer c.server.Close()
-
-		ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
-		r := file(1, fileLength)
-		r.BlockSize, r.Persisted = blockSize, true
-		block := &proto.PlannedBlock{File: r, Index: index}
-		_, _ = c.server.UpdatePlan(t.Context(), &proto.UpdatePlanRequest{Blocks: []*proto.PlannedBlock{block, block}})
-		response, err := c.server.ReadFiles(t.Context(), &proto.ReadFilesRequest{Files: []*proto.FileRef{r}})
-		if err == nil && response.Files[0].Error == nil && int64(len(response.Files[0].Data)) != fileLength {
-			t.Errorf("a file of %d bytes was returned with %d", fileLength, len(response.Files[0].Data))
-		}
+		testenv.Virtual(t, func(t *testing.T) { fuzzPlan(t, fileLength, blockSize, index) })
 	})
+}
+
+func fuzzPlan(t *testing.T, fileLength, blockSize int64, index uint32) {
+	if blockSize > 0 && blockSize < 10_000 {
+		blockSize += 10_000 // Smaller pages only slow the test down.
+	}
+
+	c := serve(t, 4*mib)
+	defer c.server.Close()
+
+	ufstest.Put(t.Context(), t, c.ufs, "dir/1", make([]byte, 3*mib+9))
+	r := file(1, fileLength)
+	r.BlockSize, r.Persisted = blockSize, true
+	block := &proto.PlannedBlock{File: r, Index: index}
+	_, _ = c.server.UpdatePlan(t.Context(), &proto.UpdatePlanRequest{Blocks: []*proto.PlannedBlock{block, block}})
+	response, err := c.server.ReadFiles(t.Context(), &proto.ReadFilesRequest{Files: []*proto.FileRef{r}})
+	if err == nil && response.Files[0].Error == nil && int64(len(response.Files[0].Data)) != fileLength {
+		t.Errorf("a file of %d bytes was returned with %d", fileLength, len(response.Files[0].Data))
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -29,7 +30,9 @@ func (c *cluster) put(path string, content []byte) {
 
 // TestListUnderStore checks that a large directory is listed completely and in order across pages,
 // and the errors for missing and invalid paths.
-func TestListUnderStore(t *testing.T) {
+func TestListUnderStore(t *testing.T) { testenv.Virtual(t, testListUnderStore) }
+
+func testListUnderStore(t *testing.T) {
 	c := start(t, 10*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -79,7 +82,9 @@ func TestListUnderStore(t *testing.T) {
 // TestCompare checks the Check RPC's comparison of the cache with the under store. It must compare
 // only cached pages, count those that differ, and drop the file only on request. It must never drop
 // a file that is unpersisted or whose fingerprint is stale.
-func TestCompare(t *testing.T) {
+func TestCompare(t *testing.T) { testenv.Virtual(t, testCompare) }
+
+func testCompare(t *testing.T) {
 	c := start(t, 100*mib)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

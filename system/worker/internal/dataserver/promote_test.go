@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
@@ -14,7 +15,9 @@ import (
 
 // TestShortCircuitReadsPromote checks that short-circuit reads promote a small file and demote the
 // cold file that filled the fast tier.
-func TestShortCircuitReadsPromote(t *testing.T) {
+func TestShortCircuitReadsPromote(t *testing.T) { testenv.Virtual(t, testShortCircuitReadsPromote) }
+
+func testShortCircuitReadsPromote(t *testing.T) {
 	h := workertest.NewNode()
 	store, err := blockstore.Open(t.Context(), h, blockstore.Config{ScrubBytesPerSecond: -1, Tiers: []tier.Config{
 		{Name: "MEM", Dir: "/mem", CapacityBytes: mib + 32<<10, High: 1, Low: 1},

@@ -11,12 +11,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // TestOpenLocalBatch checks that extents come in request order, that uncached or invalid reads do
 // not affect the others, and that the sizes of the request and the response are bounded.
-func TestOpenLocalBatch(t *testing.T) {
+func TestOpenLocalBatch(t *testing.T) { testenv.Virtual(t, testOpenLocalBatch) }
+
+func testOpenLocalBatch(t *testing.T) {
 	c := start(t, 100*mib)
 	cached := func(inode uint64, length int64) *proto.LocalRead {
 		ref := file(inode, length)
@@ -74,7 +77,9 @@ func TestMessagesAreFlat(t *testing.T) {
 }
 
 // TestInvalidLocalReports checks that a report cannot lower a counter or name bytes beyond a file.
-func TestInvalidLocalReports(t *testing.T) {
+func TestInvalidLocalReports(t *testing.T) { testenv.Virtual(t, testInvalidLocalReports) }
+
+func testInvalidLocalReports(t *testing.T) {
 	c := start(t, 100*mib)
 	report := func(total, ofFile int64, ranges ...*proto.Range) error {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -107,7 +112,9 @@ func TestInvalidLocalReports(t *testing.T) {
 
 // TestReadFilesCachedOnly checks that a large batch returns its cached files in order, and does not
 // contact the under store for the others.
-func TestReadFilesCachedOnly(t *testing.T) {
+func TestReadFilesCachedOnly(t *testing.T) { testenv.Virtual(t, testReadFilesCachedOnly) }
+
+func testReadFilesCachedOnly(t *testing.T) {
 	c := serve(t, 100*mib)
 	q := &proto.ReadFilesRequest{CachedOnly: true}
 	for i := range 64 {

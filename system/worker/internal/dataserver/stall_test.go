@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -24,7 +25,9 @@ import (
 
 // TestClientsThatReadNothing checks that a cold read succeeds while stalled streams hold all fetch
 // memory, and that the stalled streams deliver correct data when they resume.
-func TestClientsThatReadNothing(t *testing.T) {
+func TestClientsThatReadNothing(t *testing.T) { testenv.Virtual(t, testClientsThatReadNothing) }
+
+func testClientsThatReadNothing(t *testing.T) {
 	const size, stalled = 24 * mib, 3
 	h := host.NewReal() // The real disk is faster than vfs.Mem under the race detector.
 	under := mem.New(h)
@@ -105,7 +108,9 @@ func TestClientsThatReadNothing(t *testing.T) {
 
 // TestMaxReads checks that a stream beyond MaxReads waits until its deadline, and that finished
 // streams no longer count against the limit.
-func TestMaxReads(t *testing.T) {
+func TestMaxReads(t *testing.T) { testenv.Virtual(t, testMaxReads) }
+
+func testMaxReads(t *testing.T) {
 	h := workertest.NewNode()
 	under := mem.New(h)
 	ufstest.Put(t.Context(), t, under, "dir/1", workertest.Content(1, mib))

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -125,7 +126,9 @@ func (f *fixture) ok(q fetch.Request) (cached int64) {
 
 // TestColdWarm checks that the first read of a file takes a few ranged reads and that the second is
 // served from the cache.
-func TestColdWarm(t *testing.T) {
+func TestColdWarm(t *testing.T) { testenv.Virtual(t, testColdWarm) }
+
+func testColdWarm(t *testing.T) {
 	const size = 20*mib + 777
 	f := setup(t, size, nil)
 	if cached := f.ok(fetch.Request{Length: size + 1000}); cached != 0 {
@@ -162,7 +165,9 @@ func (f *fixture) waitIdle() {
 }
 
 // TestSingleFlight checks that concurrent readers of a cold file fetch each page once.
-func TestSingleFlight(t *testing.T) {
+func TestSingleFlight(t *testing.T) { testenv.Virtual(t, testSingleFlight) }
+
+func testSingleFlight(t *testing.T) {
 	f := setup(t, 10*mib, nil)
 	f.ufs.delay = 20 * time.Millisecond
 	var wg sync.WaitGroup
@@ -190,7 +195,9 @@ func TestSingleFlight(t *testing.T) {
 }
 
 // TestFullStore checks that a reader fetches each page once even if nothing can be cached.
-func TestFullStore(t *testing.T) {
+func TestFullStore(t *testing.T) { testenv.Virtual(t, testFullStore) }
+
+func testFullStore(t *testing.T) {
 	f := setup(t, 18*mib, func(_ *fetch.Config, c *blockstore.Config) { c.Tiers[0].CapacityBytes = mib * 3 / 2 })
 	w, err := f.store.NewWriter(blockstore.Ref{File: dfs.FileVersion{Inode: 99, Version: 1}, BlockSize: mib})
 	if err != nil {
@@ -211,7 +218,9 @@ func TestFullStore(t *testing.T) {
 }
 
 // TestNoCache checks that a NO_CACHE read uses cached pages but adds none.
-func TestNoCache(t *testing.T) {
+func TestNoCache(t *testing.T) { testenv.Virtual(t, testNoCache) }
+
+func testNoCache(t *testing.T) {
 	f := setup(t, 6*mib, nil)
 	f.ok(fetch.Request{Offset: 2 * mib, Length: mib})
 	f.waitIdle()
@@ -227,7 +236,9 @@ func TestNoCache(t *testing.T) {
 }
 
 // TestErrorKinds checks the error kinds of reads that cannot be served.
-func TestErrorKinds(t *testing.T) {
+func TestErrorKinds(t *testing.T) { testenv.Virtual(t, testErrorKinds) }
+
+func testErrorKinds(t *testing.T) {
 	f := setup(t, 3*mib, nil)
 	want := func(what string, kind dfs.Kind, q fetch.Request) {
 		t.Helper()
@@ -266,7 +277,9 @@ func (p noFingerprintStore) Open(ctx context.Context, path string, offset, lengt
 
 // TestFingerprintByStat checks that a changed file is detected through Stat if the under store's
 // readers provide no fingerprint.
-func TestFingerprintByStat(t *testing.T) {
+func TestFingerprintByStat(t *testing.T) { testenv.Virtual(t, testFingerprintByStat) }
+
+func testFingerprintByStat(t *testing.T) {
 	f := setup(t, mib, nil)
 	f.ufs.Store = noFingerprintStore{f.ufs.Store}
 	f.ok(fetch.Request{Length: 10})
@@ -278,7 +291,9 @@ func TestFingerprintByStat(t *testing.T) {
 
 // TestLongerObject checks that an object is not served truncated, if its store has reported its
 // fingerprint with the size of an earlier version.
-func TestLongerObject(t *testing.T) {
+func TestLongerObject(t *testing.T) { testenv.Virtual(t, testLongerObject) }
+
+func testLongerObject(t *testing.T) {
 	f := setup(t, 576, nil)
 	f.ref.Length = 448
 	if _, err := f.read(fetch.Request{Length: 448}); !dfs.IsKind(err, dfs.Stale) {
@@ -287,7 +302,9 @@ func TestLongerObject(t *testing.T) {
 }
 
 // TestFaults checks that reads return correct data from a faulty under store wrapped with retries.
-func TestFaults(t *testing.T) {
+func TestFaults(t *testing.T) { testenv.Virtual(t, testFaults) }
+
+func testFaults(t *testing.T) {
 	f := setup(t, 12*mib, nil)
 	h := host.NewReal()
 	f.ufs.Store = ufs.Retry(h,
@@ -298,7 +315,9 @@ func TestFaults(t *testing.T) {
 
 // TestCloseIsNotTheUnderStore checks that a fetch interrupted by Close returns Unavailable, so that
 // clients try another worker, rather than UnderStore.
-func TestCloseIsNotTheUnderStore(t *testing.T) {
+func TestCloseIsNotTheUnderStore(t *testing.T) { testenv.Virtual(t, testCloseIsNotTheUnderStore) }
+
+func testCloseIsNotTheUnderStore(t *testing.T) {
 	f := setup(t, 2*mib, nil)
 	f.ufs.Store = hangingStore{f.ufs.Store}
 	done := make(chan error, 1)
@@ -324,7 +343,9 @@ func (hangingStore) Open(ctx context.Context, path string, _, _ int64) (io.ReadC
 
 // TestFingerprintEachTime checks that Stat is called for every read if the under store's readers
 // have no fingerprint.
-func TestFingerprintEachTime(t *testing.T) {
+func TestFingerprintEachTime(t *testing.T) { testenv.Virtual(t, testFingerprintEachTime) }
+
+func testFingerprintEachTime(t *testing.T) {
 	f := setup(t, 8*mib, nil)
 	inner := f.ufs.Store
 	f.ufs.Store = noFingerprintStore{inner}
@@ -338,7 +359,9 @@ func TestFingerprintEachTime(t *testing.T) {
 
 // TestCanceledReader checks that a canceled reader does not affect other readers and releases its
 // memory.
-func TestCanceledReader(t *testing.T) {
+func TestCanceledReader(t *testing.T) { testenv.Virtual(t, testCanceledReader) }
+
+func testCanceledReader(t *testing.T) {
 	f := setup(t, 8*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = 8 * mib })
 	f.ufs.delay = 50 * time.Millisecond
 

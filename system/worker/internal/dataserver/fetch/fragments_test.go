@@ -3,26 +3,15 @@ package fetch_test
 import (
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
-	"github.com/forebay/forebay/system/worker/workertest"
 )
-
-// manualClock is a host whose Now advances only when the test says so.
-type manualClock struct {
-	host.Host
-	elapsed atomic.Int64
-}
-
-func (c *manualClock) Now() time.Time { return time.Unix(1e9, c.elapsed.Load()) }
 
 // sparseRead reads a range sparsely, and checks how many bytes that fetches.
 func (f *fixture) sparseRead(offset, length, want int64) {
@@ -38,14 +27,8 @@ func (f *fixture) sparseRead(offset, length, want int64) {
 
 // TestSparseReads checks when a sparse read fetches only its own bytes, and when whole pages.
 func TestSparseReads(t *testing.T) {
-	var clock *manualClock
-	start := func(t *testing.T, size int64) *fixture {
-		clock = &manualClock{Host: workertest.NewNode()}
-		return setupOn(t, clock, size, nil)
-	}
-
-	t.Run("fetched once", func(t *testing.T) {
-		f := start(t, 8*mib)
+	testenv.RunVirtual(t, "fetched once", func(t *testing.T) {
+		f := setup(t, 8*mib, nil)
 		f.sparseRead(mib-100, 300, 300)
 		f.sparseRead(mib-100, 300, 0)
 		f.sparseRead(mib+50, 200, 50)
@@ -54,49 +37,49 @@ func TestSparseReads(t *testing.T) {
 		}
 	})
 
-	t.Run("most of a page", func(t *testing.T) { start(t, 8*mib).sparseRead(100, 900_000, mib) })
-	t.Run("long", func(t *testing.T) { start(t, 8*mib).sparseRead(mib-1, 2*mib+2, 4*mib) })
-	t.Run("small file", func(t *testing.T) { start(t, 4*mib).sparseRead(100, 100, mib) })
+	testenv.RunVirtual(t, "most of a page", func(t *testing.T) { setup(t, 8*mib, nil).sparseRead(100, 900_000, mib) })
+	testenv.RunVirtual(t, "long", func(t *testing.T) { setup(t, 8*mib, nil).sparseRead(mib-1, 2*mib+2, 4*mib) })
+	testenv.RunVirtual(t, "small file", func(t *testing.T) { setup(t, 4*mib, nil).sparseRead(100, 100, mib) })
 
-	t.Run("pinned", func(t *testing.T) {
-		f := start(t, 8*mib)
+	testenv.RunVirtual(t, "pinned", func(t *testing.T) {
+		f := setup(t, 8*mib, nil)
 		f.ref.Pinned = true
 		f.sparseRead(100, 100, mib)
 	})
 
-	t.Run("many fragments", func(t *testing.T) {
-		f := start(t, 8*mib)
+	testenv.RunVirtual(t, "many fragments", func(t *testing.T) {
+		f := setup(t, 8*mib, nil)
 		for i := range int64(16) {
 			f.sparseRead(i*1000, 10, 10)
 		}
 		f.sparseRead(500_000, 10, mib)
 	})
 
-	t.Run("third visit", func(t *testing.T) {
-		f := start(t, 8*mib)
+	testenv.RunVirtual(t, "third visit", func(t *testing.T) {
+		f := setup(t, 8*mib, nil)
 		for i, want := range []int64{10, 10, mib, 0} {
 			f.sparseRead(int64(i)*1000, 10, want)
-			clock.elapsed.Add(int64(time.Second))
+			time.Sleep(time.Second)
 		}
 	})
 
-	t.Run("a third of the file", func(t *testing.T) {
-		f := start(t, 6*mib)
+	testenv.RunVirtual(t, "a third of the file", func(t *testing.T) {
+		f := setup(t, 6*mib, nil)
 		for page := range int64(5) {
 			f.sparseRead(page*mib, 420_000, 420_000)
 		}
 		f.sparseRead(5*mib, 10, mib)
 	})
 
-	t.Run("evicted", func(t *testing.T) {
+	testenv.RunVirtual(t, "evicted", func(t *testing.T) {
 		f := setup(t, 8*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = mib })
 		f.sparseRead(0, 300_000, 300_000)
 		f.sparseRead(mib, 300_000, 300_000)
 		f.sparseRead(0, 300_000, mib)
 	})
 
-	t.Run("assembled", func(t *testing.T) {
-		f := start(t, 8*mib)
+	testenv.RunVirtual(t, "assembled", func(t *testing.T) {
+		f := setup(t, 8*mib, nil)
 		for _, quarter := range []int64{2, 0, 3, 1} {
 			f.sparseRead(mib+quarter*mib/4, mib/4, mib/4)
 		}
@@ -110,6 +93,10 @@ func TestSparseReads(t *testing.T) {
 // TestSparseReadOfChangedObject checks that a fragment of another version is neither returned nor
 // remembered.
 func TestSparseReadOfChangedObject(t *testing.T) {
+	testenv.Virtual(t, testSparseReadOfChangedObject)
+}
+
+func testSparseReadOfChangedObject(t *testing.T) {
 	f := setup(t, 8*mib, nil)
 	f.sparseRead(0, 100, 100)
 
@@ -125,7 +112,9 @@ func TestSparseReadOfChangedObject(t *testing.T) {
 
 // TestSparseReadersShare checks that concurrent readers of one range cause one request, and that
 // readers of any ranges get the right bytes while fragments are evicted.
-func TestSparseReadersShare(t *testing.T) {
+func TestSparseReadersShare(t *testing.T) { testenv.Virtual(t, testSparseReadersShare) }
+
+func testSparseReadersShare(t *testing.T) {
 	f := setup(t, 32*mib+5, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = 2 * mib })
 	f.ufs.delay = time.Millisecond
 

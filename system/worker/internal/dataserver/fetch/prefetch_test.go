@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
@@ -34,7 +35,9 @@ func (f *fixture) cachedBytes() (n int64) {
 
 // TestPrefetch checks that the range is cached when Prefetch returns, and that only missing pages
 // are fetched.
-func TestPrefetch(t *testing.T) {
+func TestPrefetch(t *testing.T) { testenv.Virtual(t, testPrefetch) }
+
+func testPrefetch(t *testing.T) {
 	const size = 20*mib + 777
 	f := setup(t, size, nil)
 	f.ok(fetch.Request{Offset: 6 * mib, Length: 1})
@@ -63,7 +66,9 @@ func TestPrefetch(t *testing.T) {
 }
 
 // TestPrefetchUsesLongRuns checks that Prefetch uses larger ranged reads than readers do.
-func TestPrefetchUsesLongRuns(t *testing.T) {
+func TestPrefetchUsesLongRuns(t *testing.T) { testenv.Virtual(t, testPrefetchUsesLongRuns) }
+
+func testPrefetchUsesLongRuns(t *testing.T) {
 	f := setup(t, 30*mib, nil)
 	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 30*mib); n != 30*mib || err != nil ||
 		f.ufs.opens.Load() != 1 {
@@ -73,7 +78,9 @@ func TestPrefetchUsesLongRuns(t *testing.T) {
 
 // TestConcurrentPrefetch checks that concurrent prefetches of a range all succeed and fetch each
 // page once.
-func TestConcurrentPrefetch(t *testing.T) {
+func TestConcurrentPrefetch(t *testing.T) { testenv.Virtual(t, testConcurrentPrefetch) }
+
+func testConcurrentPrefetch(t *testing.T) {
 	const size = 12 * mib
 	f := setup(t, size, nil)
 	f.ufs.delay = 5 * time.Millisecond
@@ -96,7 +103,9 @@ func TestConcurrentPrefetch(t *testing.T) {
 
 // TestPrefetchErrors checks the errors for a full store, an invalid request, a changed file and an
 // unpersisted file.
-func TestPrefetchErrors(t *testing.T) {
+func TestPrefetchErrors(t *testing.T) { testenv.Virtual(t, testPrefetchErrors) }
+
+func testPrefetchErrors(t *testing.T) {
 	const size = 20 * mib
 	f := setup(t, size, func(_ *fetch.Config, c *blockstore.Config) {
 		c.Tiers = []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 6 * mib}}
@@ -139,6 +148,10 @@ func (s firstPageStore) Open(ctx context.Context, path string, offset, length in
 // TestPrefetchLeavesSlotsForReaders checks that with MaxFetches set to 4, Prefetch runs at most
 // three short ranges or one long range at a time, so that an ordinary read can still proceed.
 func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
+	testenv.Virtual(t, testPrefetchLeavesSlotsForReaders)
+}
+
+func testPrefetchLeavesSlotsForReaders(t *testing.T) {
 	for _, test := range []struct{ ranges, pages int64 }{{3, 1}, {1, 32}} {
 		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
 		asked := make(chan struct{}, 8)
@@ -161,7 +174,9 @@ func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
 
 // TestPrefetchLong checks that a long prefetched range, which is flushed to disk in the background,
 // can be read without going to the under store again.
-func TestPrefetchLong(t *testing.T) {
+func TestPrefetchLong(t *testing.T) { testenv.Virtual(t, testPrefetchLong) }
+
+func testPrefetchLong(t *testing.T) {
 	const size = 33*mib + 5
 	f := setup(t, size, nil)
 	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); n != size || err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
@@ -18,7 +19,9 @@ var errEnough = errors.New("enough")
 
 // TestReadersAtRandom runs concurrent readers of all types, some of which stop early, with little
 // memory and a small store. It checks that data is correct, no reader hangs and nothing leaks.
-func TestReadersAtRandom(t *testing.T) {
+func TestReadersAtRandom(t *testing.T) { testenv.Virtual(t, testReadersAtRandom) }
+
+func testReadersAtRandom(t *testing.T) {
 	const size, readers, each = 24*mib + 5, 6, 6
 	f := setup(t, size, func(fc *fetch.Config, bc *blockstore.Config) {
 		fc.MaxBytes = 6 * mib

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
@@ -38,6 +39,10 @@ func (f slowFile) WriteBack(_, length int64) error {
 // TestPrefetchDoesNotWaitForWriteBack checks that a long range is cached and readable before its
 // write-back completes, and that a short range is not written back.
 func TestPrefetchDoesNotWaitForWriteBack(t *testing.T) {
+	testenv.Virtual(t, testPrefetchDoesNotWaitForWriteBack)
+}
+
+func testPrefetchDoesNotWaitForWriteBack(t *testing.T) {
 	const short, long = 4 * mib, 32 * mib
 	h := workertest.NewNode()
 	disk := &slowDisk{FS: h.Disk, open: make(chan struct{})}

@@ -7,6 +7,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // emptyCache is a cache that keeps nothing.
@@ -17,7 +18,9 @@ func (emptyCache) SetNextUse(dfs.BlockID, int64) {}
 func (emptyCache) SetFinished(dfs.BlockID)       {}
 
 // TestPlansPerUser checks that a user with many plans leaves plans and half the window to another.
-func TestPlansPerUser(t *testing.T) {
+func TestPlansPerUser(t *testing.T) { testenv.Virtual(t, testPlansPerUser) }
+
+func testPlansPerUser(t *testing.T) {
 	fetch := func(context.Context, *proto.FileRef, int64, int64) (int64, error) { return 0, nil }
 	p := New(host.NewReal(), emptyCache{}, fetch)
 	defer p.Close()
