@@ -6,7 +6,7 @@ TOOLS   := $(CURDIR)/.ci/tools
 PYTHON_SDK := system/sdk/python/src/forebay
 LAB     := $(BIN)/forebay-lab
 VERSION := $(shell git describe --always --dirty 2>/dev/null || echo unknown)
-LDFLAGS := -X github.com/forebay/forebay/system/version.Version=$(VERSION)
+LDFLAGS := -w -X github.com/forebay/forebay/system/version.Version=$(VERSION)
 INSTALL := .ci/install
 
 # These tools have too many dependencies to share .ci/tools/go.mod, so their versions are pinned here.
@@ -16,11 +16,14 @@ CSI_SANITY := $(BIN)/csi-sanity-v5.6.0
 PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
 # Everything is built as a release is: see docs/decisions/2026-12-29-no-cgo.md. make lint runs go vet, so go test need not.
+# Only debuggers need DWARF, which slows the compiler and the linker. CI uses no cached results of tests.
 export CGO_ENABLED := 0
-# CI uses no cached results of tests.
-export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -vet=off $(if $(CI),-count=1)
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off $(if $(CI),-count=1)
 # The linter's cached results hold absolute paths. In a second checkout they would bypass its exclusions.
 export GOLANGCI_LINT_CACHE := $(BIN)/golangci-cache
+
+# The compiler spends a quarter of its time on garbage collection, unless it may use more memory.
+FAST_GC := GOGC=400 GOMEMLIMIT=1GiB
 
 # GOTEST runs go test, and records the time of each test for make test-times. Tests in real time mostly
 # wait, so WAITING runs more of them at once than a small machine has cores.
@@ -40,7 +43,7 @@ help: ## List the targets.
 	  $(MAKEFILE_LIST)
 
 build: ## Build forebay and forebay-lab in .bin.
-	@GO='$(GO)' .ci/build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/forebay ./cmd/forebay-lab
+	@$(FAST_GC) GO='$(GO)' .ci/build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/forebay ./cmd/forebay-lab
 
 install: ## Install forebay and forebay-lab with go install.
 	$(GO) install -ldflags '$(LDFLAGS)' ./cmd/forebay ./cmd/forebay-lab
@@ -59,6 +62,12 @@ clean: ## Remove the binaries and installed tools.
 	rm -rf $(BIN)
 
 ##@ Development
+
+compile: build $(BIN)/gotestsum ## Compile the commands and the tests, without running them.
+	$(FAST_GC) $(GO) list -export -deps -test ./... >/dev/null
+
+compile-race: ## Compile the packages that test-race needs.
+	$(FAST_GC) CGO_ENABLED=1 $(GO) list -race -tags pebblegozstd -export -deps ./cmd/forebay >/dev/null
 
 OF ?= test
 test-times: $(BIN)/gotestsum ## List the slow tests of the last make test, or of another target with OF=test-e2e.
@@ -144,7 +153,7 @@ test-tutorial: ## Follow docs/guide/own-policy.md in a new module.
 # tests start servers that have the detector too. Every process writes its reports to RACES, which must stay empty.
 RACES := $(BIN)/races
 RACE   = CGO_ENABLED=1 GORACE='log_path=$(RACES)/race atexit_sleep_ms=0' \
-  $(GOTEST) -count=1 -race -gcflags=all=-dwarf=false $(TESTFLAGS)
+  $(GOTEST) -count=1 -race $(TESTFLAGS)
 test-race: $(BIN)/gotestsum ## Run the servers, the client, the journal, the gateways and kernel mounts under the race detector. Needs a C compiler.
 	rm -rf $(RACES) && mkdir $(RACES)
 	code=0; \
