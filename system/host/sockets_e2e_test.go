@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/host/sockets"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestClosedSocketHasNoOwner checks that a caller who has hung up is not taken for root, which is
@@ -16,6 +17,10 @@ import (
 func TestClosedSocketHasNoOwner(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("needs Linux")
+	}
+
+	if testenv.IsVirtual() {
+		t.Fatal("real time is taken for virtual")
 	}
 
 	for _, address := range []string{"127.0.0.1:0", "[::1]:0"} {

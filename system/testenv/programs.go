@@ -1,7 +1,6 @@
 package testenv
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -77,15 +76,13 @@ func (p *program) build() (string, error) {
 	}
 
 	root := filepath.Dir(string(goMod))
-	if err := dependOnSources(root); err != nil {
-		return "", err
-	}
+	dependOnSources(root)
 
 	cmd := goCommand("build", "-trimpath", "-buildvcs=false", "-ldflags=-s -w")
 	dir := filepath.Join(root, ".bin", "test")
 	if p.race {
 		dir += "-race"
-		cmd.Args = append(cmd.Args, "-race", "-tags=pebblegozstd", "-gcflags=all=-dwarf=false") // as in make test-race
+		cmd.Args = append(cmd.Args, "-race", "-tags=pebblegozstd") // as in make test-race
 		cmd.Env = append(cmd.Env, "CGO_ENABLED=1")
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -113,13 +110,10 @@ func (p *program) build() (string, error) {
 
 // dependOnSources makes go test discard a cached result when the forebay command changes. It knows
 // which directories a test has read, but not what a subprocess has.
-func dependOnSources(root string) error {
-	_, err := os.Stat(filepath.Join(root, "go.sum"))
-	for _, dir := range []string{"cmd", "fuse", "system"} {
-		walk := func(_ string, _ fs.DirEntry, err error) error { return err }
-		err = errors.Join(err, filepath.WalkDir(filepath.Join(root, dir), walk))
+func dependOnSources(root string) {
+	for _, name := range []string{"go.mod", "cmd", "fuse", "system"} {
+		_ = filepath.WalkDir(filepath.Join(root, name), func(string, fs.DirEntry, error) error { return nil })
 	}
-	return err
 }
 
 func goCommand(args ...string) *exec.Cmd {

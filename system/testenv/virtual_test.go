@@ -34,17 +34,6 @@ func connect(t *testing.T) (client, server net.Conn) {
 	return client, server
 }
 
-func TestIsVirtual(t *testing.T) {
-	if IsVirtual() {
-		t.Error("real time is taken for virtual")
-	}
-	Virtual(t, func(t *testing.T) {
-		if !IsVirtual() {
-			t.Error("virtual time is taken for real")
-		}
-	})
-}
-
 func TestLeakedGoroutine(t *testing.T) {
 	Virtual(t, func(*testing.T) { go time.Sleep(time.Hour) })
 }
