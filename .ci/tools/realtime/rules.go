@@ -66,6 +66,10 @@ func (p *program) search(root ast.Node, targets []string, skipVirtual bool, seen
 			return false
 		}
 
+		if loop, ok := n.(*ast.RangeStmt); ok && skipVirtual && p.isVirtualTable(loop) {
+			return false
+		}
+
 		object, name := p.resolve(n)
 		switch {
 		case slices.Contains(targets, name):
@@ -80,6 +84,21 @@ func (p *program) search(root ast.Node, targets []string, skipVirtual bool, seen
 		return true
 	})
 	return path
+}
+
+// isVirtualTable reports whether a loop over a literal table does nothing but enter virtual time.
+// The functions in the table then run there.
+func (p *program) isVirtualTable(loop *ast.RangeStmt) bool {
+	if _, isLiteral := loop.X.(*ast.CompositeLit); !isLiteral || len(loop.Body.List) != 1 {
+		return false
+	}
+
+	statement, ok := loop.Body.List[0].(*ast.ExprStmt)
+	if !ok {
+		return false
+	}
+	call, ok := statement.X.(*ast.CallExpr)
+	return ok && p.entersVirtualTime(call)
 }
 
 func (p *program) entersVirtualTime(call *ast.CallExpr) bool {
