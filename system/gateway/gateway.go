@@ -33,6 +33,7 @@ import (
 	"github.com/forebay/forebay/system/gateway/internal/rest"
 	"github.com/forebay/forebay/system/gateway/internal/s3api"
 	"github.com/forebay/forebay/system/gateway/internal/webhdfs"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/transport"
@@ -159,7 +160,7 @@ func (s *Server) listen(key, address string, limitReads bool) (_ net.Listener, u
 			"and tokens would cross the network unencrypted: set gateway.tls.cert, or accept that with --insecure", key)
 	}
 
-	l, err := net.Listen("tcp", address)
+	l, err := sockets.Listen(address)
 	if err != nil {
 		return nil, "", dfs.Errorf(dfs.Unavailable, "start gateway", address, "%v: set %s to a free port", err, key)
 	}
