@@ -21,6 +21,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
 
@@ -75,7 +76,9 @@ func start(t testing.TB, masters, workers int) (*Cluster, *client.Client) {
 
 // TestSecondStartFindsTheData checks that a restart keeps the layout and the files of every write
 // type.
-func TestSecondStartFindsTheData(t *testing.T) {
+func TestSecondStartFindsTheData(t *testing.T) { testenv.Virtual(t, testSecondStartFindsTheData) }
+
+func testSecondStartFindsTheData(t *testing.T) {
 	ctx := context.Background()
 	cfg := UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 2, Port: basePort(t), Capacity: "64MiB"}
 	c, cl := up(t, cfg)
@@ -111,7 +114,9 @@ func TestSecondStartFindsTheData(t *testing.T) {
 }
 
 // TestFSInterface runs fstest.TestFS against the client's io/fs implementation.
-func TestFSInterface(t *testing.T) {
+func TestFSInterface(t *testing.T) { testenv.Virtual(t, testFSInterface) }
+
+func testFSInterface(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	ctx := context.Background()
 	files := map[string]string{"a/b/c": "deep", "a/empty": "", "top": strings.Repeat("x", 3_000)}
@@ -132,7 +137,9 @@ func TestFSInterface(t *testing.T) {
 
 // TestLargeFile checks whole, positional and concurrent reads of a file with blocks on several
 // workers.
-func TestLargeFile(t *testing.T) {
+func TestLargeFile(t *testing.T) { testenv.Virtual(t, testLargeFile) }
+
+func testLargeFile(t *testing.T) {
 	_, cl := start(t, 1, 2)
 	ctx := context.Background()
 	data := make([]byte, 9<<20+12_345)
@@ -181,6 +188,10 @@ func TestLargeFile(t *testing.T) {
 // TestOverwriteKeepsOpenReaders checks that an open file still reads its version after an
 // overwrite.
 func TestOverwriteKeepsOpenReaders(t *testing.T) {
+	testenv.Virtual(t, testOverwriteKeepsOpenReaders)
+}
+
+func testOverwriteKeepsOpenReaders(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	ctx := context.Background()
 	first, second := bytes.Repeat([]byte("1"), 200_000), bytes.Repeat([]byte("2"), 100_000)
@@ -211,7 +222,9 @@ func TestOverwriteKeepsOpenReaders(t *testing.T) {
 // TestSetModTimeKeepsVersion checks that setting the modification time does not create a new
 // version, although it changes the under store's fingerprint, and that external changes are still
 // detected.
-func TestSetModTimeKeepsVersion(t *testing.T) {
+func TestSetModTimeKeepsVersion(t *testing.T) { testenv.Virtual(t, testSetModTimeKeepsVersion) }
+
+func testSetModTimeKeepsVersion(t *testing.T) {
 	ctx := t.Context()
 	c, cl := start(t, 1, 1)
 	const p = dfs.Path("/f")
@@ -240,7 +253,9 @@ func TestSetModTimeKeepsVersion(t *testing.T) {
 
 // TestAsyncThroughArrives checks that an ASYNC_THROUGH file is persisted under its new name after a
 // rename.
-func TestAsyncThroughArrives(t *testing.T) {
+func TestAsyncThroughArrives(t *testing.T) { testenv.Virtual(t, testAsyncThroughArrives) }
+
+func testAsyncThroughArrives(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := context.Background()
 	data := bytes.Repeat([]byte("persist me "), 100_000)
@@ -290,7 +305,9 @@ func TestAsyncThroughArrives(t *testing.T) {
 }
 
 // TestThreeMasters checks that stopping the leader delays writes only briefly and loses nothing.
-func TestThreeMasters(t *testing.T) {
+func TestThreeMasters(t *testing.T) { testenv.Virtual(t, testThreeMasters) }
+
+func testThreeMasters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -326,6 +343,7 @@ func TestThreeMasters(t *testing.T) {
 			t.Fatal(err)
 		}
 		longest = max(longest, time.Since(begin))
+		time.Sleep(10 * time.Millisecond) // Otherwise virtual time would stand still.
 	}
 
 	if err := <-stopped; err != nil {
@@ -343,12 +361,14 @@ func TestThreeMasters(t *testing.T) {
 	c.masters = append(c.masters[:before], c.masters[before+1:]...)
 }
 
-func TestProbes(t *testing.T) {
+func TestProbes(t *testing.T) { testenv.Virtual(t, testProbes) }
+
+func testProbes(t *testing.T) {
 	c, _ := start(t, 1, 1)
 	for path, want := range map[string]string{
 		"/healthz": "ok", "/readyz": "ok", "/metrics": "forebay_master_serving 1",
 	} {
-		res, err := http.Get("http://" + c.layout.address(httpMasterPort) + path)
+		res, err := testenv.HTTPClient().Get("http://" + c.layout.address(httpMasterPort) + path)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -359,7 +379,7 @@ func TestProbes(t *testing.T) {
 		}
 	}
 
-	res, err := http.Get("http://" + c.layout.address(httpWorkerPort) + "/metrics")
+	res, err := testenv.HTTPClient().Get("http://" + c.layout.address(httpWorkerPort) + "/metrics")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -372,6 +392,10 @@ func TestProbes(t *testing.T) {
 }
 
 func TestUpRefusesImpossibleLayouts(t *testing.T) {
+	testenv.Virtual(t, testUpRefusesImpossibleLayouts)
+}
+
+func testUpRefusesImpossibleLayouts(t *testing.T) {
 	for _, cfg := range []UpConfig{{Masters: 2}, {Masters: -1}, {Workers: 99}, {Capacity: "much"}} {
 		cfg.Dir = t.TempDir()
 		if _, err := StartCluster(host.NewReal(), cfg); !dfs.IsKind(err, dfs.InvalidArgument) {
@@ -389,7 +413,9 @@ func TestUpRefusesImpossibleLayouts(t *testing.T) {
 }
 
 // TestUpExplainsAndStops checks that Up prints its usage hints and stops cleanly when canceled.
-func TestUpExplainsAndStops(t *testing.T) {
+func TestUpExplainsAndStops(t *testing.T) { testenv.Virtual(t, testUpExplainsAndStops) }
+
+func testUpExplainsAndStops(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	out := &lockedBuffer{}
 	done := make(chan error, 1)
@@ -457,7 +483,9 @@ func BenchmarkReadWarm(b *testing.B) {
 
 // TestQuorumGrows checks that a joining master catches up, can become the leader and can be removed
 // again.
-func TestQuorumGrows(t *testing.T) {
+func TestQuorumGrows(t *testing.T) { testenv.Virtual(t, testQuorumGrows) }
+
+func testQuorumGrows(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := context.Background()
 	for i := range 50 {

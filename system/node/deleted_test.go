@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // moveAway moves what matches pattern out of a cluster's directory. To a server that is the same as
@@ -39,8 +40,7 @@ func moveAway(t *testing.T, c *Cluster, pattern string) (putBack func()) {
 // and has lost nothing once its files are back.
 func TestMasterLosesItsFiles(t *testing.T) {
 	for _, part := range []string{"m1", "m1/metadata", "m1/journal", "m1/journal/LOCK", "m1/journal/log/*.wal"} {
-		t.Run(part, func(t *testing.T) {
-			t.Parallel()
+		testenv.RunVirtual(t, part, func(t *testing.T) {
 			cfg := UpConfig{Dir: t.TempDir(), Port: basePort(t), Capacity: "64MiB"}
 			c, cl := up(t, cfg)
 			cacheOnly := client.WithWriteType(dfs.WriteMustCache)
@@ -77,8 +77,9 @@ func TestMasterLosesItsFiles(t *testing.T) {
 
 // TestWorkerLosesItsDirectory checks that a worker bypasses the tier, reports it, writes nothing to
 // its path, and has its unpersisted files again once the directory is back.
-func TestWorkerLosesItsDirectory(t *testing.T) {
-	t.Parallel()
+func TestWorkerLosesItsDirectory(t *testing.T) { testenv.Virtual(t, testWorkerLosesItsDirectory) }
+
+func testWorkerLosesItsDirectory(t *testing.T) {
 	ctx := t.Context()
 	cfg := UpConfig{Dir: t.TempDir(), Port: basePort(t), Capacity: "64MiB"}
 	c, cl := up(t, cfg)

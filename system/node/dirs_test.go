@@ -13,7 +13,9 @@ import (
 
 // TestPlantedLinks checks that a cluster does not follow another user's link, at any place where it
 // keeps state.
-func TestPlantedLinks(t *testing.T) {
+func TestPlantedLinks(t *testing.T) { testenv.Virtual(t, testPlantedLinks) }
+
+func testPlantedLinks(t *testing.T) {
 	testenv.NeedRoot(t)
 	for _, name := range []string{
 		".", "cluster.json.new", "secrets.key", "under", "audit", "m1/journal", "m1/metadata", "w1/ssd",

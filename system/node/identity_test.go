@@ -40,7 +40,6 @@ type site struct {
 }
 
 func newSite(t *testing.T, masters int) site {
-	t.Parallel()
 	s := site{t, &Cluster{Dir: t.TempDir(), h: host.NewReal(),
 		layout: layout{Masters: masters, Port: basePort(t), Capacity: "64MiB"}}}
 	s.must(os.Mkdir(s.path("under"), 0o755))
@@ -173,7 +172,9 @@ func (s site) brief() context.Context {
 // TestWipedMaster erases the master's state and starts a new cluster at the same address. It checks
 // that a worker and a client of the old cluster exchange no data with the new one, which reuses the
 // same inode IDs for other files.
-func TestWipedMaster(t *testing.T) {
+func TestWipedMaster(t *testing.T) { testenv.Virtual(t, testWipedMaster) }
+
+func testWipedMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -242,7 +243,9 @@ func TestWipedMaster(t *testing.T) {
 // TestMasterRolledBack checks that a master whose directories were replaced by an older copy
 // refuses a worker that has seen newer state, and admits the worker once the newer directories are
 // restored.
-func TestMasterRolledBack(t *testing.T) {
+func TestMasterRolledBack(t *testing.T) { testenv.Virtual(t, testMasterRolledBack) }
+
+func testMasterRolledBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -272,7 +275,9 @@ func TestMasterRolledBack(t *testing.T) {
 
 // TestPositionSavedWithinTerm checks that a worker saves the masters' progress without a clean stop
 // or a new leader, so that it detects a rollback after a crash too.
-func TestPositionSavedWithinTerm(t *testing.T) {
+func TestPositionSavedWithinTerm(t *testing.T) { testenv.Virtual(t, testPositionSavedWithinTerm) }
+
+func testPositionSavedWithinTerm(t *testing.T) {
 	s := newSite(t, 1)
 	m := s.master(0)
 	s.worker(0)
@@ -290,7 +295,9 @@ func TestPositionSavedWithinTerm(t *testing.T) {
 }
 
 // TestWorkerDirectories checks that two workers cannot share a worker ID or a tier directory.
-func TestWorkerDirectories(t *testing.T) {
+func TestWorkerDirectories(t *testing.T) { testenv.Virtual(t, testWorkerDirectories) }
+
+func testWorkerDirectories(t *testing.T) {
 	s := newSite(t, 1)
 	m := s.master(0)
 	w := s.worker(0)
@@ -325,7 +332,9 @@ func TestWorkerDirectories(t *testing.T) {
 
 // TestStateIsPrivate checks that state files are accessible only to their owner, even in
 // directories that were created world-readable.
-func TestStateIsPrivate(t *testing.T) {
+func TestStateIsPrivate(t *testing.T) { testenv.Virtual(t, testStateIsPrivate) }
+
+func testStateIsPrivate(t *testing.T) {
 	s := newSite(t, 1)
 	dirs := []string{"m1/journal", "m1/metadata", "w1", "w1/ssd"}
 	for _, dir := range dirs {
@@ -358,6 +367,10 @@ func TestStateIsPrivate(t *testing.T) {
 // TestInodeStoreOfAnotherCluster checks that a master refuses a journal and an inode store that do
 // not belong together.
 func TestInodeStoreOfAnotherCluster(t *testing.T) {
+	testenv.Virtual(t, testInodeStoreOfAnotherCluster)
+}
+
+func testInodeStoreOfAnotherCluster(t *testing.T) {
 	s := newSite(t, 1)
 	var ids []string
 	for _, name := range []string{"first", "second"} {
@@ -377,7 +390,9 @@ func TestInodeStoreOfAnotherCluster(t *testing.T) {
 // TestRestoreTwice restores the same backup twice. It checks that the worker keeps the blocks of
 // files in the backup, and drops those written after the first restore. That matters because two
 // restores within a minute reuse the same file version numbers.
-func TestRestoreTwice(t *testing.T) {
+func TestRestoreTwice(t *testing.T) { testenv.Virtual(t, testRestoreTwice) }
+
+func testRestoreTwice(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -455,7 +470,9 @@ func (m *Master) baseVersion(s site) uint32 {
 
 // TestRecoverMaster checks that data that only a worker holds survives the loss of two masters of
 // three.
-func TestRecoverMaster(t *testing.T) {
+func TestRecoverMaster(t *testing.T) { testenv.Virtual(t, testRecoverMaster) }
+
+func testRecoverMaster(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -491,7 +508,9 @@ func TestRecoverMaster(t *testing.T) {
 
 // TestAdvertise checks that processes that listen on all interfaces are known by the advertised
 // name.
-func TestAdvertise(t *testing.T) {
+func TestAdvertise(t *testing.T) { testenv.Virtual(t, testAdvertise) }
+
+func testAdvertise(t *testing.T) {
 	s := newSite(t, 1)
 	cfg := s.masterConfig(0)
 	c := &cfg.Master
@@ -561,7 +580,9 @@ func (fs fullFS) GetDiskUsage(path string) (vfs.DiskUsage, error) {
 }
 
 // TestFullDiskFailsReadiness checks that /readyz fails for as long as the disk is full.
-func TestFullDiskFailsReadiness(t *testing.T) {
+func TestFullDiskFailsReadiness(t *testing.T) { testenv.Virtual(t, testFullDiskFailsReadiness) }
+
+func testFullDiskFailsReadiness(t *testing.T) {
 	s := newSite(t, 1)
 	var full atomic.Bool
 	s.h = fullDisk{s.h, &full}
@@ -571,7 +592,7 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 	for _, want := range []int{http.StatusServiceUnavailable, http.StatusOK} {
 		full.Store(want != http.StatusOK)
 		testenv.Until(t, fmt.Sprint("the status is ", want), func() bool {
-			response, err := http.Get("http://" + m.monitor.http.Addr() + "/readyz")
+			response, err := testenv.HTTPClient().Get("http://" + m.monitor.http.Addr() + "/readyz")
 			s.must(err)
 			_ = response.Body.Close()
 			return response.StatusCode == want
@@ -581,7 +602,9 @@ func TestFullDiskFailsReadiness(t *testing.T) {
 
 // TestDeadWorkerOutlivesLeader checks that a restarted master still reports a worker as missing
 // that died before the restart.
-func TestDeadWorkerOutlivesLeader(t *testing.T) {
+func TestDeadWorkerOutlivesLeader(t *testing.T) { testenv.Virtual(t, testDeadWorkerOutlivesLeader) }
+
+func testDeadWorkerOutlivesLeader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // awaitCached waits until the master reports want cached bytes for a file.
@@ -30,7 +31,9 @@ func awaitCached(t *testing.T, cl *client.Client, p dfs.Path, want int64) {
 
 // TestCheckFindsWrongBytes checks that a consistency job detects content that changed in the under
 // store without a change of size or time, and that a repair drops the stale replicas.
-func TestCheckFindsWrongBytes(t *testing.T) {
+func TestCheckFindsWrongBytes(t *testing.T) { testenv.Virtual(t, testCheckFindsWrongBytes) }
+
+func testCheckFindsWrongBytes(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := t.Context()
 	underFiles(t, c, "data", 10, 3<<20)

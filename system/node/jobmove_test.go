@@ -10,11 +10,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestMovesWithinOneStore checks that a move or copy between two mounts of the same under store
 // never destroys its source.
-func TestMovesWithinOneStore(t *testing.T) {
+func TestMovesWithinOneStore(t *testing.T) { testenv.Virtual(t, testMovesWithinOneStore) }
+
+func testMovesWithinOneStore(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
 	shared := filepath.Join(c.Dir, "shared")
@@ -73,7 +76,9 @@ func TestMovesWithinOneStore(t *testing.T) {
 
 // TestMoveVerifiesTarget checks that a move copies a file again if an earlier copy was removed
 // directly from the target's under store.
-func TestMoveVerifiesTarget(t *testing.T) {
+func TestMoveVerifiesTarget(t *testing.T) { testenv.Virtual(t, testMoveVerifiesTarget) }
+
+func testMoveVerifiesTarget(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
 	other := t.TempDir()

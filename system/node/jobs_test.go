@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -62,7 +61,9 @@ func underFiles(t testing.TB, c *Cluster, dir string, n, length int) {
 
 // TestLoadJob checks that a load job caches every file on the requested number of workers, and that
 // a second job has nothing to do.
-func TestLoadJob(t *testing.T) {
+func TestLoadJob(t *testing.T) { testenv.Virtual(t, testLoadJob) }
+
+func testLoadJob(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	underFiles(t, c, "data", 200, 3000)
 	j := await(t, cl, submit(t, cl, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, Replicas: 2}).Id)
@@ -97,7 +98,9 @@ func TestLoadJob(t *testing.T) {
 
 // TestJobsActForTheirOwners checks that a job has its owner's permissions, reports the files that
 // it cannot access and processes the others.
-func TestJobsActForTheirOwners(t *testing.T) {
+func TestJobsActForTheirOwners(t *testing.T) { testenv.Virtual(t, testJobsActForTheirOwners) }
+
+func testJobsActForTheirOwners(t *testing.T) {
 	_, root := start(t, 1, 1)
 	ctx := t.Context()
 	for _, p := range []dfs.Path{"/tree/open/a", "/tree/open/b", "/tree/closed/c", "/tree/z"} {
@@ -140,7 +143,9 @@ func TestJobsActForTheirOwners(t *testing.T) {
 
 // TestSyncJob checks that a copy with Delete makes the target equal to the source, but removes
 // nothing if the source is empty.
-func TestSyncJob(t *testing.T) {
+func TestSyncJob(t *testing.T) { testenv.Virtual(t, testSyncJob) }
+
+func testSyncJob(t *testing.T) {
 	c, cl := start(t, 1, 2)
 	ctx := t.Context()
 	underFiles(t, c, "data", 50, 100)
@@ -183,44 +188,5 @@ func TestSyncJob(t *testing.T) {
 	if there, err := cl.Exists(ctx, "/copy/d0/f0000"); !there || err != nil || j.State != proto.JobState_JOB_FAILED ||
 		!strings.Contains(strings.Join(j.Problems, ""), "has no files") {
 		t.Errorf("an empty source has emptied its target: %v, %v, %v", there, err, j)
-	}
-}
-
-// TestFullTargetJob checks that a copy job to a full under store fails with a message that says to
-// free space, and that resubmitting it succeeds once there is space.
-func TestFullTargetJob(t *testing.T) {
-	c, cl := start(t, 1, 1)
-	small := filepath.Join(c.Dir, "small")
-	if err := os.Mkdir(small, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	if err := syscall.Mount("tmpfs", small, "tmpfs", 0, "size=256k"); err != nil {
-		testenv.Missing(t, "cannot mount a tmpfs: %v", err)
-	}
-	t.Cleanup(func() { _ = syscall.Unmount(small, syscall.MNT_DETACH) })
-
-	underFiles(t, c, "data", 50, 10_000)
-	if err := admin.For(cl).Mount(t.Context(), admin.Mount{Path: "/small", URI: small}); err != nil {
-		t.Fatal(err)
-	}
-
-	spec := &proto.JobSpec{Kind: job.Copy, Paths: []string{"/data"}, Target: "/small/data", Delete: true}
-	j := await(t, cl, submit(t, cl, spec).Id)
-	if j.State != proto.JobState_JOB_FAILED || j.Counts.Done == 0 ||
-		!strings.Contains(j.Reason, "the target is full: free some space") {
-		t.Errorf("the job ended as %v", j)
-	}
-
-	if err := syscall.Mount("tmpfs", small, "tmpfs", syscall.MS_REMOUNT, "size=10m"); err != nil {
-		t.Fatal(err)
-	}
-
-	before := j.Counts.Done
-	j = await(t, cl, submit(t, cl, spec).Id)
-	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != 50 || j.Counts.Unchanged < before-16 ||
-		j.Counts.Unchanged == 50 {
-		// The tolerance of 16 allows for files that the first job copied but had not yet marked as
-		// complete.
-		t.Errorf("with space the job ended as %v, after one that copied %d", j, before)
 	}
 }

@@ -9,12 +9,15 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
 // TestLimitsOfMounts checks that the max_requests and max_rate mount options throttle an under
 // store, after an initial burst of one second's allowance.
-func TestLimitsOfMounts(t *testing.T) {
+func TestLimitsOfMounts(t *testing.T) { testenv.Virtual(t, testLimitsOfMounts) }
+
+func testLimitsOfMounts(t *testing.T) {
 	for _, c := range []struct {
 		options map[string]string
 		want    time.Duration

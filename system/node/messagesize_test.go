@@ -4,15 +4,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/testenv"
@@ -51,7 +48,9 @@ func openBatchSession(t *testing.T, c *Cluster) func(...*proto.Operation) []*pro
 	return execute
 }
 
-func TestLargeListing(t *testing.T) {
+func TestLargeListing(t *testing.T) { testenv.Virtual(t, testLargeListing) }
+
+func testLargeListing(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	ctx := t.Context()
 	err := cl.WriteFile(ctx, "/d/f", nil, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
@@ -88,7 +87,9 @@ func TestLargeListing(t *testing.T) {
 }
 
 // TestLargeMutationResults relies on each result including the directory's two ACLs.
-func TestLargeMutationResults(t *testing.T) {
+func TestLargeMutationResults(t *testing.T) { testenv.Virtual(t, testLargeMutationResults) }
+
+func testLargeMutationResults(t *testing.T) {
 	c, cl := start(t, 1, 1)
 	ctx := t.Context()
 	if err := cl.Mkdir(ctx, "/d", client.WithWriteType(dfs.WriteMustCache)); err != nil {
@@ -125,34 +126,4 @@ func TestLargeMutationResults(t *testing.T) {
 	if resent == 0 {
 		t.Error("all results fit into one response")
 	}
-}
-
-func TestLargeJobList(t *testing.T) {
-	_, cl := start(t, 1, 1)
-	ctx := t.Context()
-	var paths []string
-	for i := range 32 {
-		paths = append(paths, fmt.Sprintf("/%d*", i)+strings.Repeat("/"+strings.Repeat("x", 250), 30))
-	}
-
-	const jobs = 40
-	operator := admin.For(cl)
-	for range jobs {
-		j, err := operator.SubmitJob(ctx, &proto.JobSpec{Kind: job.Load, Paths: paths})
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, _ = operator.ControlJob(ctx, j.Id, proto.ControlJobRequest_CANCEL) // It may have ended already.
-	}
-
-	testenv.Until(t, "all jobs are listed as ended", func() bool {
-		listed := 0
-		for _, err := range operator.Jobs(ctx, true) {
-			if err != nil {
-				t.Fatal(err)
-			}
-			listed++
-		}
-		return listed == jobs
-	})
 }

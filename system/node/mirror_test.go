@@ -15,6 +15,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -216,7 +217,9 @@ func (m *mirror) diffUnderStore() (difference string) {
 
 // TestMirror compares a cluster with a model under random changes, made through Forebay with every
 // write type and directly in the under store, across a restart.
-func TestMirror(t *testing.T) {
+func TestMirror(t *testing.T) { testenv.Virtual(t, testMirror) }
+
+func testMirror(t *testing.T) {
 	cfg := UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 2, Port: basePort(t), Capacity: "64MiB"}
 	cluster, c := up(t, cfg)
 	m := &mirror{

@@ -10,11 +10,14 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestConcurrentOverwrites checks that while several writers overwrite a multi-block file, every
 // read returns one complete version, versions never go backwards, and the file is never missing.
-func TestConcurrentOverwrites(t *testing.T) {
+func TestConcurrentOverwrites(t *testing.T) { testenv.Virtual(t, testConcurrentOverwrites) }
+
+func testConcurrentOverwrites(t *testing.T) {
 	const size, path = 5 << 19, dfs.Path("/meet")
 	_, c := start(t, 1, 2)
 	content := func(writer, n int) []byte {

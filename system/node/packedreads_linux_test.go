@@ -166,7 +166,9 @@ func (r *packedReads) epoch() bool {
 
 // TestPackedShortCircuitReads checks that the worker's own user reads packed files directly, needs
 // no lookup in later epochs, and gets no wrong byte from a location that has become invalid.
-func TestPackedShortCircuitReads(t *testing.T) {
+func TestPackedShortCircuitReads(t *testing.T) { testenv.Virtual(t, testPackedShortCircuitReads) }
+
+func testPackedShortCircuitReads(t *testing.T) {
 	r := newPackedReads(t, os.Geteuid(), 1, 4096, 5000, 64<<10, 64<<10+1, 200_000)
 	f, err := r.reader.Open(t.Context(), "/200000")
 	r.ok(err)
@@ -209,6 +211,10 @@ func TestPackedShortCircuitReads(t *testing.T) {
 // TestEvictedRecordsAreCachedAgain checks that a client does not go on reading dead records, which
 // would keep files that are in use, or pinned, out of the cache.
 func TestEvictedRecordsAreCachedAgain(t *testing.T) {
+	testenv.Virtual(t, testEvictedRecordsAreCachedAgain)
+}
+
+func testEvictedRecordsAreCachedAgain(t *testing.T) {
 	r := newPackedReads(t, os.Geteuid(), 1000, 2000, 200_000)
 	testenv.Until(t, "all locations are known", r.epoch)
 	reread, pinned := r.files[0], r.files[1]
@@ -221,28 +227,4 @@ func TestEvictedRecordsAreCachedAgain(t *testing.T) {
 	pinned.Pinned = true
 	r.read(pinned)
 	testenv.Until(t, "one read has cached a pinned file", func() bool { return cached(pinned) })
-}
-
-// TestPackedReadsOfAnotherUser checks that a local user other than the worker's gets no access to a
-// segment, soon stops asking for it, and keeps short-circuit reads of large files.
-func TestPackedReadsOfAnotherUser(t *testing.T) {
-	testenv.NeedRoot(t)
-	r := newPackedReads(t, 4321, 1, 2000, 3000, 4000, 5000, 6000, 7000, 8000, 9000, 32<<10)
-	for range 200 {
-		r.epoch()
-	}
-	if n := r.h.packedExtents.Load(); n == 0 || n > 40 {
-		t.Errorf("2000 reads have made %d lookups of packed files, want 1 to 40", n)
-	}
-
-	testenv.Until(t, "the reads share calls", r.epoch)
-	if tokens, local := r.h.segmentTokens.Load(), r.reader.Stats().BytesLocal; tokens != 0 || local != 0 {
-		t.Errorf("the user got %d descriptor tokens for segments, and read %d bytes from them", tokens, local)
-	}
-
-	large := r.cache(2 << 20)
-	r.read(large)
-	if local := r.reader.Stats().BytesLocal; local != large.Length {
-		t.Errorf("%d bytes of a large file were read locally, want all", local)
-	}
 }

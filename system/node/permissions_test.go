@@ -18,6 +18,10 @@ import (
 // TestModesAreTheSameInTheStore checks that the namespace and a POSIX under store agree on a file's
 // mode, including where the kernel clears the setuid and setgid bits.
 func TestModesAreTheSameInTheStore(t *testing.T) {
+	testenv.Virtual(t, testModesAreTheSameInTheStore)
+}
+
+func testModesAreTheSameInTheStore(t *testing.T) {
 	testenv.NeedRoot(t)
 	dir := t.TempDir()
 	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
@@ -75,7 +79,9 @@ func TestModesAreTheSameInTheStore(t *testing.T) {
 
 // TestReadPermission checks that every way of reading a file's content or extended attributes
 // requires read permission, and that Stat does not.
-func TestReadPermission(t *testing.T) {
+func TestReadPermission(t *testing.T) { testenv.Virtual(t, testReadPermission) }
+
+func testReadPermission(t *testing.T) {
 	_, root := start(t, 1, 1)
 	ctx := t.Context()
 	as := func(user string, groups ...string) *client.Client {
@@ -150,7 +156,9 @@ func TestReadPermission(t *testing.T) {
 
 // TestOwnerWithoutAccount checks that a file can be given to a user whom the servers do not know,
 // and stays that user's.
-func TestOwnerWithoutAccount(t *testing.T) {
+func TestOwnerWithoutAccount(t *testing.T) { testenv.Virtual(t, testOwnerWithoutAccount) }
+
+func testOwnerWithoutAccount(t *testing.T) {
 	ctx := t.Context()
 	_, root := start(t, 1, 1)
 	err := errors.Join(
@@ -169,7 +177,9 @@ func TestOwnerWithoutAccount(t *testing.T) {
 
 // TestACLOfStore checks that the mask of a directory store's ACL is not taken for the rights of the
 // group, in a discovered file and in one that inherits a default ACL.
-func TestACLOfStore(t *testing.T) {
+func TestACLOfStore(t *testing.T) { testenv.Virtual(t, testACLOfStore) }
+
+func testACLOfStore(t *testing.T) {
 	ctx := t.Context()
 	dir := t.TempDir()
 	cluster, root := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // dataFiles returns the data files of all workers below dir.
@@ -30,7 +31,9 @@ func dataFiles(t *testing.T, dir string) []string {
 
 // TestShortCircuitReads checks that every read method of a co-located client uses short-circuit
 // reads, and falls back to the worker if the data file is corrupted, truncated or removed.
-func TestShortCircuitReads(t *testing.T) {
+func TestShortCircuitReads(t *testing.T) { testenv.Virtual(t, testShortCircuitReads) }
+
+func testShortCircuitReads(t *testing.T) {
 	ctx := t.Context()
 	dir := t.TempDir()
 	c, cl := up(t, UpConfig{Dir: dir, Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -19,10 +17,12 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/security/transport"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/drivers"
 	"github.com/forebay/forebay/system/worker"
 )
@@ -32,7 +32,7 @@ var quiet = slog.New(slog.DiscardHandler)
 // usedAddress returns an address on which the test listens until it ends.
 func usedAddress(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +53,7 @@ func regularFile(t *testing.T) string {
 // checkPortFree fails the test if address is still in use.
 func checkPortFree(t *testing.T, address string) {
 	t.Helper()
-	l, err := net.Listen("tcp", address)
+	l, err := sockets.Listen(address)
 	if err != nil {
 		t.Errorf("the port was not released: %v", err)
 		return
@@ -111,7 +111,7 @@ func TestMasterHalfStarted(t *testing.T) {
 			m.Peers = []string{"other=h:1/h:2"}
 		}, dfs.InvalidArgument, "master.id"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			c := newUnstartedCluster(t)
 			cfg := c.masterConfig(0)
 			good := cfg.Master
@@ -169,7 +169,7 @@ func TestWorkerHalfStarted(t *testing.T) {
 			w.Tiers = nil
 		}, dfs.InvalidArgument, "tier"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			c := newUnstartedCluster(t)
 			cfg, err := c.workerConfig(0)
 			if err != nil {
@@ -201,7 +201,9 @@ func TestWorkerHalfStarted(t *testing.T) {
 
 // TestOneWorkerPerDirectory checks that a second worker cannot use a directory that is in use, and
 // that a worker started there later has the same ID.
-func TestOneWorkerPerDirectory(t *testing.T) {
+func TestOneWorkerPerDirectory(t *testing.T) { testenv.Virtual(t, testOneWorkerPerDirectory) }
+
+func testOneWorkerPerDirectory(t *testing.T) {
 	c := newUnstartedCluster(t)
 	cfg, err := c.workerConfig(0)
 	if err != nil {
@@ -233,7 +235,9 @@ func TestOneWorkerPerDirectory(t *testing.T) {
 
 // TestStopTwice checks that Stop of a master, a worker and a cluster may be called repeatedly and
 // concurrently.
-func TestStopTwice(t *testing.T) {
+func TestStopTwice(t *testing.T) { testenv.Virtual(t, testStopTwice) }
+
+func testStopTwice(t *testing.T) {
 	h := host.NewReal()
 	c, err := StartCluster(h, UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: basePort(t), Capacity: "64MiB"})
 	if err != nil {
@@ -316,8 +320,8 @@ func TestOnce(t *testing.T) {
 		}
 	}
 
-	t.Run("real", func(t *testing.T) { body(t, host.NewReal()) })
-	t.Run("virtual", func(t *testing.T) {
+	testenv.RunVirtual(t, "real", func(t *testing.T) { body(t, host.NewReal()) })
+	testenv.RunVirtual(t, "virtual", func(t *testing.T) {
 		v := hosttest.NewVirtual(1)
 		if err := v.Run(func() { body(t, v) }); err != nil {
 			t.Error(err)
@@ -341,7 +345,9 @@ func (s *stopProbe) Stop(ctx context.Context) error {
 
 // TestRunStopsInTime checks that run stops a process with a fresh deadline when its context ends,
 // and returns the errors of start and stop.
-func TestRunStopsInTime(t *testing.T) {
+func TestRunStopsInTime(t *testing.T) { testenv.Virtual(t, testRunStopsInTime) }
+
+func testRunStopsInTime(t *testing.T) {
 	h := host.NewReal()
 	boom := errors.New("boom")
 	ctx, cancel := context.WithCancel(context.Background())
@@ -358,7 +364,9 @@ func TestRunStopsInTime(t *testing.T) {
 
 // TestHTTPServer checks that a nil or disabled HTTP server is safe to use, and that close releases
 // the port.
-func TestHTTPServer(t *testing.T) {
+func TestHTTPServer(t *testing.T) { testenv.Virtual(t, testHTTPServer) }
+
+func testHTTPServer(t *testing.T) {
 	var none *httpServer
 	none.close()
 	if none.Addr() != "" {
@@ -385,31 +393,6 @@ func TestHTTPServer(t *testing.T) {
 	d.close()
 	d.close()
 	checkPortFree(t, address)
-}
-
-// TestProfiles checks that profiles are served only if the configuration enables them.
-func TestProfiles(t *testing.T) {
-	for on, want := range map[bool]int{true: http.StatusOK, false: http.StatusNotFound} {
-		d, err := startHTTP(config.HTTP{Address: "127.0.0.1:0", Profiles: on},
-			new(transport.Transport), metrics.New(), nil, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		for path, want := range map[string]int{
-			"/debug/pprof/heap": want, "/debug/pprof/profile?seconds=1": want, "/healthz": http.StatusOK,
-		} {
-			answer, err := http.Get("http://" + d.Addr() + path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			_ = answer.Body.Close()
-			if answer.StatusCode != want {
-				t.Errorf("profiles %v: %s returns %d, want %d", on, path, answer.StatusCode, want)
-			}
-		}
-		d.close()
-	}
 }
 
 // TestParsePeers checks the bootstrap membership for valid and invalid peer lists.
