@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeMaster implements the Admin service with functions that the test provides.
@@ -107,6 +108,10 @@ func reporter(r *pb.ReportResponse) *fakeMaster {
 // TestReportQueriesMastersConcurrently checks that admin report queries all masters in parallel.
 // The fake masters respond only once all three have received a request.
 func TestReportQueriesMastersConcurrently(t *testing.T) {
+	testenv.Virtual(t, testReportQueriesMastersConcurrently)
+}
+
+func testReportQueriesMastersConcurrently(t *testing.T) {
 	var all sync.WaitGroup
 	all.Add(3)
 
@@ -132,7 +137,9 @@ func TestReportQueriesMastersConcurrently(t *testing.T) {
 }
 
 // TestReportForms checks the text and JSON output for a report with every field set.
-func TestReportForms(t *testing.T) {
+func TestReportForms(t *testing.T) { testenv.Virtual(t, testReportForms) }
+
+func testReportForms(t *testing.T) {
 	full := &pb.ReportResponse{
 		Node: "m1", Serving: true, Leader: "10.0.0.1:19998", Inodes: 12_345, Blocks: 678, Sessions: 9, ToPersist: 3,
 		StoreBytes: 5 << 30, CacheBytes: 3 << 20, CacheHits: 3, CacheMisses: 1, JournalBytes: 7 << 20,
@@ -181,7 +188,9 @@ func TestReportForms(t *testing.T) {
 
 // TestReportWithoutLeader checks that report falls back to a follower, and fails if no master
 // responds.
-func TestReportWithoutLeader(t *testing.T) {
+func TestReportWithoutLeader(t *testing.T) { testenv.Virtual(t, testReportWithoutLeader) }
+
+func testReportWithoutLeader(t *testing.T) {
 	away := &fakeMaster{report: func(context.Context) (*pb.ReportResponse, error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "report", "", "it is stopping")
 	}}
@@ -199,7 +208,9 @@ func TestReportWithoutLeader(t *testing.T) {
 }
 
 // TestDoctor checks that doctor prints all problems in the order of the masters and exits with 1.
-func TestDoctor(t *testing.T) {
+func TestDoctor(t *testing.T) { testenv.Virtual(t, testDoctor) }
+
+func testDoctor(t *testing.T) {
 	one := reporter(&pb.ReportResponse{Node: "m1", Serving: true, Problems: []string{"first", "second"}})
 	two := reporter(&pb.ReportResponse{Node: "m2", Problems: []string{"third"}})
 	environ := masters(t, one, two)
@@ -222,7 +233,9 @@ func TestDoctor(t *testing.T) {
 }
 
 // TestDoctorInterrupted checks that an interrupt is not reported as a problem of the masters.
-func TestDoctorInterrupted(t *testing.T) {
+func TestDoctorInterrupted(t *testing.T) { testenv.Virtual(t, testDoctorInterrupted) }
+
+func testDoctorInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	environ := masters(t, &fakeMaster{report: func(call context.Context) (*pb.ReportResponse, error) {
 		cancel()
@@ -244,7 +257,9 @@ func notLeader(leader string) error {
 
 // TestQuorumFindsTheLeader checks that followers and unavailable masters are skipped, and that the
 // search stops at the leader.
-func TestQuorumFindsTheLeader(t *testing.T) {
+func TestQuorumFindsTheLeader(t *testing.T) { testenv.Virtual(t, testQuorumFindsTheLeader) }
+
+func testQuorumFindsTheLeader(t *testing.T) {
 	follower := &fakeMaster{quorum: func() (*pb.MembershipResponse, error) { return nil, notLeader("x:1") }}
 	away := &fakeMaster{quorum: func() (*pb.MembershipResponse, error) {
 		return nil, dfs.Errorf(dfs.Unavailable, "quorum", "", "starting")
@@ -280,7 +295,9 @@ func TestQuorumFindsTheLeader(t *testing.T) {
 
 // TestQuorumChanges checks the request of each subcommand, and that a refused change is not retried
 // on another master.
-func TestQuorumChanges(t *testing.T) {
+func TestQuorumChanges(t *testing.T) { testenv.Virtual(t, testQuorumChanges) }
+
+func testQuorumChanges(t *testing.T) {
 	var got *pb.ChangeMembershipRequest
 	refusal := error(nil)
 	leader := &fakeMaster{change: func(r *pb.ChangeMembershipRequest) (*pb.MembershipResponse, error) {
@@ -323,6 +340,10 @@ func TestQuorumChanges(t *testing.T) {
 // TestCheckpointContinuesAfterError checks that one master's error does not prevent the others'
 // checkpoints.
 func TestCheckpointContinuesAfterError(t *testing.T) {
+	testenv.Virtual(t, testCheckpointContinuesAfterError)
+}
+
+func testCheckpointContinuesAfterError(t *testing.T) {
 	taken := func(index uint64) *fakeMaster {
 		return &fakeMaster{checkpoint: func() (*pb.CheckpointResponse, error) {
 			return &pb.CheckpointResponse{Index: index}, nil
@@ -352,7 +373,9 @@ func TestCheckpointContinuesAfterError(t *testing.T) {
 }
 
 // TestUnimplementedRPC checks the exit code when a master lacks an RPC.
-func TestUnimplementedRPC(t *testing.T) {
+func TestUnimplementedRPC(t *testing.T) { testenv.Virtual(t, testUnimplementedRPC) }
+
+func testUnimplementedRPC(t *testing.T) {
 	s, err := host.NewReal().Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

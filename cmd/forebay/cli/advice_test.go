@@ -4,14 +4,18 @@ import (
 	"fmt"
 	"path/filepath"
 	"testing"
+	"time"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/workloads"
 )
 
 // TestCacheAdviceAndTrace checks both commands on a real cluster, and that the trace can be
 // replayed.
-func TestCacheAdviceAndTrace(t *testing.T) {
-	s := ownCluster(t)
+func TestCacheAdviceAndTrace(t *testing.T) { testenv.Virtual(t, testCacheAdviceAndTrace) }
+
+func testCacheAdviceAndTrace(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	trace := filepath.Join(t.TempDir(), "reads.csv")
 	local(t, dir, map[string]string{"f": "0123456789"})
@@ -32,6 +36,7 @@ func TestCacheAdviceAndTrace(t *testing.T) {
 
 	for len(ended) == 0 {
 		s.ok("fs", "cat", "/m/f")
+		time.Sleep(100 * time.Millisecond)
 	}
 
 	w, err := workloads.Load("replay", "trace="+trace)

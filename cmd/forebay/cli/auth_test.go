@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/gateway/auth"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCredentials checks that a credential can be created, listed and revoked, that only its
 // creation shows its secret, and that only the superuser may do that for others.
-func TestCredentials(t *testing.T) {
+func TestCredentials(t *testing.T) { testenv.Virtual(t, testCredentials) }
+
+func testCredentials(t *testing.T) {
 	s := newShell(t)
 	stranger := &shell{t: t, environ: []string{s.environ[0], "FOREBAY_CLIENT_USER=mallory"}}
 	for _, kind := range []string{"key", "token"} {
@@ -44,7 +47,9 @@ func TestCredentials(t *testing.T) {
 
 // TestPublicPaths checks that only an existing path can be made public, and that this can be
 // undone.
-func TestPublicPaths(t *testing.T) {
+func TestPublicPaths(t *testing.T) { testenv.Virtual(t, testPublicPaths) }
+
+func testPublicPaths(t *testing.T) {
 	s := newShell(t)
 	s.fails(exitNotFound, "auth", "public", "add", "/open")
 	s.ok("fs", "mkdir", "/open")

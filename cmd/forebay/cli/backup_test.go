@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/admincmd"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // backupSender returns a master that announces a backup of total bytes, sends the pieces, and then
@@ -53,7 +54,7 @@ func TestBackup(t *testing.T) {
 			"a file cannot be read",
 		},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			environ := masters(t, c.masters...)
 			dir := t.TempDir()
 			target := filepath.Join(dir, "backup")
@@ -77,7 +78,9 @@ func TestBackup(t *testing.T) {
 
 // TestConcurrentBackups checks that the first of two backups to the same name wins and the second
 // fails.
-func TestConcurrentBackups(t *testing.T) {
+func TestConcurrentBackups(t *testing.T) { testenv.Virtual(t, testConcurrentBackups) }
+
+func testConcurrentBackups(t *testing.T) {
 	target := filepath.Join(t.TempDir(), "backup")
 	m := backupSender(3, nil, "abc")
 	send := m.backup
@@ -116,7 +119,9 @@ func TestBackupSyncFails(t *testing.T) {
 }
 
 // TestBackupAny checks that the backup request allows a follower to respond only if --any is given.
-func TestBackupAny(t *testing.T) {
+func TestBackupAny(t *testing.T) { testenv.Virtual(t, testBackupAny) }
+
+func testBackupAny(t *testing.T) {
 	asked := false
 	m := backupSender(1, nil, "a")
 	send := m.backup
@@ -134,7 +139,9 @@ func TestBackupAny(t *testing.T) {
 }
 
 // TestRestoreRefuses checks that invalid input is rejected before anything is written.
-func TestRestoreRefuses(t *testing.T) {
+func TestRestoreRefuses(t *testing.T) { testenv.Virtual(t, testRestoreRefuses) }
+
+func testRestoreRefuses(t *testing.T) {
 	dir := t.TempDir()
 	rubbish := filepath.Join(dir, "rubbish")
 	if err := os.WriteFile(rubbish, []byte(strings.Repeat("not a backup ", 500)), 0o600); err != nil {
@@ -185,7 +192,7 @@ func TestBackupToAStore(t *testing.T) {
 		"unknown option": {backupSender(3, nil, "abc"), "/backup", []string{"-O", "colour=blue"}, "colour"},
 		"half an option": {backupSender(3, nil, "abc"), "/backup", []string{"-O", "colour"}, "key=value"},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			dir := t.TempDir()
 			code, out, errs := forebay(t, masters(t, c.master),
 				append([]string{"admin", "backup", "file://" + dir + c.object}, c.more...)...)

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // forebay runs a command line in this process.
@@ -60,7 +61,9 @@ func TestExitCodes(t *testing.T) {
 }
 
 // TestUsageErrors checks that an invalid command line produces exit code 2 and a one-line message.
-func TestUsageErrors(t *testing.T) {
+func TestUsageErrors(t *testing.T) { testenv.Virtual(t, testUsageErrors) }
+
+func testUsageErrors(t *testing.T) {
 	for _, args := range [][]string{
 		{"bogus"}, {"fs", "ls"}, {"fs", "ls", "--bogus", "/"}, {"fs", "ls", "relative"}, {"fs", "ls", "/a/../b"},
 		{"-o", "xml", "fs", "ls", "/"},
@@ -79,7 +82,9 @@ func TestUsageErrors(t *testing.T) {
 
 // TestUnavailable checks that commands time out with exit code 6 and a remedy when no cluster is
 // running.
-func TestUnavailable(t *testing.T) {
+func TestUnavailable(t *testing.T) { testenv.Virtual(t, testUnavailable) }
+
+func testUnavailable(t *testing.T) {
 	for _, args := range [][]string{
 		{"fs", "ls", "/"}, {"fs", "stat", "/a"}, {"fs", "mkdir", "/a"}, {"fs", "test", "/a"}, {"admin", "report"},
 		{"admin", "journal", "quorum"},
@@ -99,7 +104,9 @@ func TestUnavailable(t *testing.T) {
 
 // TestHelp checks that every fs command has a summary and an example, and that the exit-codes topic
 // and shell completion work.
-func TestHelp(t *testing.T) {
+func TestHelp(t *testing.T) { testenv.Virtual(t, testHelp) }
+
+func testHelp(t *testing.T) {
 	fs, _, _ := Commands().Find([]string{"fs"})
 	for _, cmd := range fs.Commands() {
 		if cmd.Short == "" || cmd.Example == "" || !cmd.Runnable() {
@@ -120,7 +127,9 @@ func TestHelp(t *testing.T) {
 }
 
 // TestConfigShow checks that the text and JSON output show the origin of each key.
-func TestConfigShow(t *testing.T) {
+func TestConfigShow(t *testing.T) { testenv.Virtual(t, testConfigShow) }
+
+func testConfigShow(t *testing.T) {
 	code, out, errs := forebay(t, []string{"FOREBAY_CLIENT_TIMEOUT=7s"}, "--user", "ann", "config", "show",
 		"--origin", "--json")
 	var all []config.Setting

@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // echoMaster fails every operation with an error that describes the requested consistency.
@@ -25,6 +26,10 @@ func (echoMaster) Stream(stream rpc.OperationStream) error {
 // TestConsistencyReachesTheMaster checks that the client.consistency setting determines the
 // consistency level in read requests.
 func TestConsistencyReachesTheMaster(t *testing.T) {
+	testenv.Virtual(t, testConsistencyReachesTheMaster)
+}
+
+func testConsistencyReachesTheMaster(t *testing.T) {
 	var addresses []any
 	for range 2 {
 		s, err := host.NewReal().Listen("127.0.0.1:0")

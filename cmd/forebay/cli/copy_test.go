@@ -4,25 +4,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPutTrees checks that put -r copies regular files, empty directories and permissions, and
 // reports each pipe, dangling link, link loop and link to a directory once.
-func TestPutTrees(t *testing.T) {
-	s, at := shared(t)
+func TestPutTrees(t *testing.T) { testenv.Virtual(t, testPutTrees) }
+
+func testPutTrees(t *testing.T) {
+	s, at := newShellWithDir(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"real": "r", "sub/deep/file": "d", "outside/x": "o"})
 
@@ -80,8 +81,10 @@ func TestPutTrees(t *testing.T) {
 }
 
 // TestPutNames checks the target path for each form of source, including symbolic links and "..".
-func TestPutNames(t *testing.T) {
-	s, at := shared(t)
+func TestPutNames(t *testing.T) { testenv.Virtual(t, testPutNames) }
+
+func testPutNames(t *testing.T) {
+	s, at := newShellWithDir(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"f": "f", "g": "g", "tree/h": "h"})
 	if err := os.Symlink("tree", filepath.Join(dir, "linked")); err != nil {
@@ -114,8 +117,10 @@ func TestPutNames(t *testing.T) {
 
 // TestGetNames checks the local target paths of get, and that it leaves no partial file and
 // overwrites nothing without -f.
-func TestGetNames(t *testing.T) {
-	s, at := shared(t)
+func TestGetNames(t *testing.T) { testenv.Virtual(t, testGetNames) }
+
+func testGetNames(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.ok("fs", "mkdir", at+"/d", at+"/e")
 	s.play(at, "", []step{
 		{line: "fs put - AT/d/f", in: "first"}, {line: "fs put - AT/e/f", in: "second"}, {line: "fs touch AT/d/zero"},
@@ -169,8 +174,10 @@ func TestGetNames(t *testing.T) {
 }
 
 // TestCpTable checks cp's targets, overwriting, modes and refusal to copy a path onto itself.
-func TestCpTable(t *testing.T) {
-	s, at := shared(t)
+func TestCpTable(t *testing.T) { testenv.Virtual(t, testCpTable) }
+
+func testCpTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e", at+"/into", "--mode", "750")
 
 	s.play(at, "", []step{
@@ -210,8 +217,10 @@ func (f *failing) Read(p []byte) (int, error) {
 
 // TestBrokenInput checks, for each write type, that a read error on standard input fails put and
 // leaves no partial file.
-func TestBrokenInput(t *testing.T) {
-	s, at := shared(t)
+func TestBrokenInput(t *testing.T) { testenv.Virtual(t, testBrokenInput) }
+
+func testBrokenInput(t *testing.T) {
+	s, at := newShellWithDir(t)
 	for _, w := range []string{"MUST_CACHE", "CACHE_THROUGH", "THROUGH", "ASYNC_THROUGH"} {
 		code, _, errs := s.with(t.Context(), &failing{2 << 20}, "fs", "put", "-w", w, "-", at+"/"+w)
 		if code != exitError || !strings.Contains(errs, "the pipe broke") {
@@ -229,52 +238,12 @@ func TestBrokenInput(t *testing.T) {
 	}
 }
 
-// TestPipes checks that put reads a named pipe, and that an interrupt ends the wait for its writer.
-func TestPipes(t *testing.T) {
-	s, at := shared(t)
-	pipe := filepath.Join(t.TempDir(), "pipe")
-	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
-		t.Fatal(err)
-	}
-
-	go func() {
-		if f, err := os.OpenFile(pipe, os.O_WRONLY, 0); err == nil {
-			_, _ = io.WriteString(f, "through a pipe")
-			_ = f.Close()
-		}
-	}()
-
-	s.ok("fs", "put", pipe, at+"/piped")
-	s.play(at, "", []step{{line: "fs cat AT/piped", out: "through a pipe"}})
-	ctx, interrupt := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer interrupt()
-
-	ended := make(chan int, 1)
-	go func() {
-		code, _, _ := s.with(ctx, strings.NewReader(""), "fs", "put", pipe, at+"/silent")
-		ended <- code
-	}()
-
-	select {
-	case code := <-ended:
-		if code == exitOK {
-			t.Error("put succeeded on a pipe without a writer")
-		}
-	case <-time.After(20 * time.Second):
-		t.Fatal("put ignored the interrupt while waiting for the pipe")
-	}
-
-	if f, err := os.OpenFile(pipe, os.O_WRONLY|syscall.O_NONBLOCK, 0); err == nil {
-		// Unblock the goroutine that is still opening the pipe.
-		_ = f.Close()
-	}
-	s.play(at, "", []step{{line: "fs test AT/silent", code: exitError}})
-}
-
 // TestManyFilesInParallel checks that a tree with more files than the concurrency limit survives a
 // round trip through put, cp and get.
-func TestManyFilesInParallel(t *testing.T) {
-	s, at := shared(t)
+func TestManyFilesInParallel(t *testing.T) { testenv.Virtual(t, testManyFilesInParallel) }
+
+func testManyFilesInParallel(t *testing.T) {
+	s, at := newShellWithDir(t)
 	dir := t.TempDir()
 	want := map[string]string{}
 	for i := range 120 {
@@ -296,8 +265,10 @@ func TestManyFilesInParallel(t *testing.T) {
 }
 
 // TestInterruptedGet checks that an interrupted get leaves no partial file.
-func TestInterruptedGet(t *testing.T) {
-	s, at := shared(t)
+func TestInterruptedGet(t *testing.T) { testenv.Virtual(t, testInterruptedGet) }
+
+func testInterruptedGet(t *testing.T) {
+	s, at := newShellWithDir(t)
 	big := strings.Repeat("x", 6<<20)
 	s.play(at, "",
 		[]step{{line: "fs put - AT/a", in: big}, {line: "fs put - AT/b", in: big}, {line: "fs put - AT/c", in: big}})
@@ -330,7 +301,9 @@ func TestInterruptedGet(t *testing.T) {
 
 // TestTransferHelpers checks that a walk skips a directory that cannot be created, but stops after
 // an interrupt.
-func TestTransferHelpers(t *testing.T) {
+func TestTransferHelpers(t *testing.T) { testenv.Virtual(t, testTransferHelpers) }
+
+func testTransferHelpers(t *testing.T) {
 	var out strings.Builder
 	con := testConsole(&out)
 	tr := fscmd.NewTransfer(t.Context(), con, host.NewReal(), "x", 0)

@@ -14,8 +14,10 @@ import (
 )
 
 // TestNamesTable checks the flags, exit codes and error messages of mkdir, touch, mv and rm.
-func TestNamesTable(t *testing.T) {
-	s, at := shared(t)
+func TestNamesTable(t *testing.T) { testenv.Virtual(t, testNamesTable) }
+
+func testNamesTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.play(at, "", []step{
 		{line: "fs mkdir AT/a AT/b"},
 		{line: "fs mkdir AT/a AT/c", code: exitExists, errs: "AT/a"}, // AT/c is created despite the error
@@ -57,8 +59,10 @@ func TestNamesTable(t *testing.T) {
 }
 
 // TestPredicates checks each flag of "fs test", alone and combined, on each type of path.
-func TestPredicates(t *testing.T) {
-	s, at := shared(t)
+func TestPredicates(t *testing.T) { testenv.Virtual(t, testPredicates) }
+
+func testPredicates(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.ok("fs", "mkdir", at+"/empty", at+"/full")
 	s.ok("fs", "touch", at+"/full/zero")
 	s.play(at, "", []step{{line: "fs put - AT/some", in: "x"}})
@@ -93,9 +97,11 @@ func TestPredicates(t *testing.T) {
 
 // TestAttributesTable checks the commands that set attributes, with and without -R, and their
 // errors.
-func TestAttributesTable(t *testing.T) {
+func TestAttributesTable(t *testing.T) { testenv.Virtual(t, testAttributesTable) }
+
+func testAttributesTable(t *testing.T) {
 	testenv.NeedRoot(t)
-	s, at := shared(t)
+	s, at := newShellWithDir(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 	s.ok("fs", "touch", at+"/d/f", at+"/d/e/g")
 
@@ -141,11 +147,15 @@ func TestAttributesTable(t *testing.T) {
 }
 
 // TestTouchKeepsContent checks that touch changes only the modification time.
-func TestTouchKeepsContent(t *testing.T) {
-	s, at := shared(t)
+func TestTouchKeepsContent(t *testing.T) { testenv.Virtual(t, testTouchKeepsContent) }
+
+func testTouchKeepsContent(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: "text"}})
 	before := s.object("fs", "stat", at+"/f")
+	time.Sleep(time.Second)
 	s.ok("fs", "touch", at+"/f")
+
 	after := s.object("fs", "stat", at+"/f")
 	older, err1 := time.Parse(time.RFC3339, before["modTime"].(string))
 	newer, err2 := time.Parse(time.RFC3339, after["modTime"].(string))
@@ -157,8 +167,10 @@ func TestTouchKeepsContent(t *testing.T) {
 
 // TestXattrTable checks that attributes are sorted by name, quoted in text output and exact in
 // JSON.
-func TestXattrTable(t *testing.T) {
-	s, at := shared(t)
+func TestXattrTable(t *testing.T) { testenv.Virtual(t, testXattrTable) }
+
+func testXattrTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.ok("fs", "touch", at+"/f", at+"/g")
 	value := "\x00\xff\n\""
 	s.ok("fs", "setfattr", "-n", "user.b", "-v", value, at+"/f", at+"/g")
@@ -184,8 +196,10 @@ func TestXattrTable(t *testing.T) {
 
 // TestLocksTable checks the output of "fs locks" for each type of lock, and for a file whose
 // locking the master has delegated to a client.
-func TestLocksTable(t *testing.T) {
-	s, at := shared(t)
+func TestLocksTable(t *testing.T) { testenv.Virtual(t, testLocksTable) }
+
+func testLocksTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.ok("fs", "touch", at+"/f")
 
 	s.play(at, "", []step{
@@ -227,8 +241,10 @@ func TestLocksTable(t *testing.T) {
 
 // TestReadingTable checks edge cases of cat, head, tail and checksum, and that they continue after
 // an error.
-func TestReadingTable(t *testing.T) {
-	s, at := shared(t)
+func TestReadingTable(t *testing.T) { testenv.Virtual(t, testReadingTable) }
+
+func testReadingTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	text := strings.Repeat("0123456789", 300)
 	s.play(at, "", []step{
 		{line: "fs put - AT/f", in: text}, {line: "fs touch AT/zero"}, {line: "fs mkdir AT/d"},
@@ -258,8 +274,10 @@ func TestReadingTable(t *testing.T) {
 }
 
 // TestListingTable checks the text and JSON output of ls, du and count.
-func TestListingTable(t *testing.T) {
-	s, at := shared(t)
+func TestListingTable(t *testing.T) { testenv.Virtual(t, testListingTable) }
+
+func testListingTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.ok("fs", "mkdir", "-p", at+"/d/e")
 
 	s.play(at, "", []step{
@@ -305,8 +323,10 @@ func TestListingTable(t *testing.T) {
 
 // TestMountTable checks mount and unmount, and that errors never echo an option's value, which may
 // be a secret.
-func TestMountTable(t *testing.T) {
-	s, at := shared(t)
+func TestMountTable(t *testing.T) { testenv.Virtual(t, testMountTable) }
+
+func testMountTable(t *testing.T) {
+	s, at := newShellWithDir(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"f": "text"})
 
@@ -342,8 +362,10 @@ func TestMountTable(t *testing.T) {
 }
 
 // TestOutputFails checks that a write error on standard output produces a nonzero exit code.
-func TestOutputFails(t *testing.T) {
-	s, at := shared(t)
+func TestOutputFails(t *testing.T) { testenv.Virtual(t, testOutputFails) }
+
+func testOutputFails(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: strings.Repeat("x", 100_000)}})
 
 	for _, args := range [][]string{

@@ -5,12 +5,16 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestSetReplication checks that the minimum and maximum can be set separately, and that invalid
 // values are rejected.
-func TestSetReplication(t *testing.T) {
-	s, dir := shared(t)
+func TestSetReplication(t *testing.T) { testenv.Virtual(t, testSetReplication) }
+
+func testSetReplication(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.play(dir, "", []step{
 		{line: "fs touch AT/f"},
 		{line: "fs setReplication AT/f", code: exitUsage, errs: "--min, --max or both"},
@@ -28,8 +32,10 @@ func TestSetReplication(t *testing.T) {
 }
 
 // TestPrefetch checks that a plan can be announced and canceled, and that bad input is rejected.
-func TestPrefetch(t *testing.T) {
-	s, dir := shared(t)
+func TestPrefetch(t *testing.T) { testenv.Virtual(t, testPrefetch) }
+
+func testPrefetch(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	local := t.TempDir()
 	for name, text := range map[string]string{
 		"good": "f\n\n" + dir + "/f\r\n", "missing": "f\nnone\n", "dir": dir, "empty": "",

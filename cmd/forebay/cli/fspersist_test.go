@@ -8,11 +8,14 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPersistStatusCommand checks the arguments of "fs persist --status" when no file is pending.
-func TestPersistStatusCommand(t *testing.T) {
-	s, dir := shared(t)
+func TestPersistStatusCommand(t *testing.T) { testenv.Virtual(t, testPersistStatusCommand) }
+
+func testPersistStatusCommand(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.play(dir, "", []step{
 		{line: "fs persist --status AT", out: "AT: 0 waiting, 0 failing, 0 lost\n"},
 		{line: "fs persist --status --json AT", out: "[]\n"},

@@ -8,8 +8,10 @@ import (
 )
 
 // TestShares checks who may set and see cache shares, and which limits are refused.
-func TestShares(t *testing.T) {
-	s := ownCluster(t)
+func TestShares(t *testing.T) { testenv.Virtual(t, testShares) }
+
+func testShares(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"a/f": "1", "b/f": "2"})
 	s.ok("fs", "mount", "/m", dir)
@@ -38,8 +40,10 @@ func TestShares(t *testing.T) {
 
 // TestPinBeyondShare checks that pin fails if a maximum, or the guarantees of others, leave too
 // little space.
-func TestPinBeyondShare(t *testing.T) {
-	s := ownCluster(t)
+func TestPinBeyondShare(t *testing.T) { testenv.Virtual(t, testPinBeyondShare) }
+
+func testPinBeyondShare(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	large := strings.Repeat("x", 1<<20)
 	local(t, dir, map[string]string{"a/large": large, "a/small": "1", "b/inner/large": large, "c/large": large})

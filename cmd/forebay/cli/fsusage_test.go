@@ -8,9 +8,10 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
+	"time"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
@@ -20,8 +21,10 @@ func countLine(dirs, files, bytes int, path string) string {
 
 // TestQuotas checks both limits for each way of adding to a tree, and that a refused write changes
 // neither the namespace nor the under store.
-func TestQuotas(t *testing.T) {
-	s := ownCluster(t)
+func TestQuotas(t *testing.T) { testenv.Virtual(t, testQuotas) }
+
+func testQuotas(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"q/old": "1234", "big": "123456789"})
 	s.ok("fs", "mount", "/m", dir)
@@ -66,8 +69,10 @@ func TestQuotas(t *testing.T) {
 
 // TestQuotaStopsJob checks that concurrent writes do not exceed a quota together, and that a job
 // fails at once.
-func TestQuotaStopsJob(t *testing.T) {
-	s := ownCluster(t)
+func TestQuotaStopsJob(t *testing.T) { testenv.Virtual(t, testQuotaStopsJob) }
+
+func testQuotaStopsJob(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	files := map[string]string{"q/old": ""}
 	for i := range 40 {
@@ -87,9 +92,14 @@ func TestQuotaStopsJob(t *testing.T) {
 
 // TestTTLSparesReplacement checks that a TTL does not delete what another program has written
 // since.
-func TestTTLSparesReplacement(t *testing.T) {
+func TestTTLSparesReplacement(t *testing.T) { testenv.Virtual(t, testTTLSparesReplacement) }
+
+func testTTLSparesReplacement(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"replaced": "old", "expiring": "old"}, "--sync", "never")
+	now := time.Now() // A TTL counts from the file's time, which the kernel took from the real clock.
+	check(t, os.Chtimes(dir+"/replaced", now, now), os.Chtimes(dir+"/expiring", now, now))
 	s.ok("fs", "ls", at)
+
 	local(t, dir, map[string]string{"replaced": "another program's"})
 	s.ok("fs", "set-ttl", "1ms", at+"/replaced", at+"/expiring")
 	poll(t, "both TTLs are dealt with", func() bool {
@@ -99,56 +109,12 @@ func TestTTLSparesReplacement(t *testing.T) {
 	wantFile(t, dir+"/replaced", "another program's")
 }
 
-// TestQuotaOnMount checks that programs get EDQUOT.
-func TestQuotaOnMount(t *testing.T) {
-	s, dir := shared(t)
-	s.ok("fs", "quota", "set", "--inodes", "2", "--bytes", "5", dir)
-	r, point := mounted(t, s, "--root", dir)
-	defer r.end()
-
-	if err := os.WriteFile(point+"/large", []byte("123456"), 0o644); !errors.Is(err, syscall.EDQUOT) {
-		t.Errorf("too many bytes: %v", err)
-	}
-
-	_ = os.Remove(point + "/large") // The empty file may exist.
-	check(t, os.WriteFile(point+"/f", []byte("12345"), 0o644), os.Mkdir(point+"/d", 0o755))
-
-	for what, err := range map[string]error{
-		"create": os.WriteFile(point+"/g", nil, 0o644), "mkdir": os.Mkdir(point+"/e", 0o755),
-		"symlink": os.Symlink("f", point+"/s"), "link": os.Link(point+"/f", point+"/l"),
-	} {
-		if !errors.Is(err, syscall.EDQUOT) {
-			t.Errorf("%s: %v", what, err)
-		}
-	}
-}
-
-// TestLargeTreeCommands checks that a large tree is counted without listing it, and changed by a
-// job.
-func TestLargeTreeCommands(t *testing.T) {
-	if testing.Short() {
-		t.Skip("changes 120,000 files")
-	}
-
-	s := ownCluster(t)
-	// A sync would restore the modes of a generated store, which cannot be changed.
-	s.ok("fs", "mount", "--sync", "1h", "/big", "synthetic://120000")
-	s.ok("fs", "load", "--metadata-only", "/big")
-
-	s.play("/big", "", []step{
-		{line: "fs count AT", has: " 120000 files"},
-		{line: "fs du AT", has: "? cached"},
-		{line: "fs chmod -R 700 AT", errs: "runs as job"},
-		{line: "fs ls AT/project-003/dataset-0009", has: "drwx------"},
-		{line: "fs rm -r --cache-only AT/project-000 AT/project-001 AT/project-002 AT/project-003"},
-		{line: "fs count --sync AT", has: " 120000 files"},
-	})
-}
-
 // TestRemoveJob checks that a removal in the background spares what another program has added,
 // unless it is forced.
-func TestRemoveJob(t *testing.T) {
-	s := ownCluster(t)
+func TestRemoveJob(t *testing.T) { testenv.Virtual(t, testRemoveJob) }
+
+func testRemoveJob(t *testing.T) {
+	s := newShell(t)
 	at := "/m"
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"t/a/f": "x", "t/b/g": "y"})
@@ -177,8 +143,10 @@ func TestRemoveJob(t *testing.T) {
 
 // TestLoadBucket checks that many small directories share list requests, and that an inventory
 // replaces the listing without hiding newer objects.
-func TestLoadBucket(t *testing.T) {
-	s := ownCluster(t)
+func TestLoadBucket(t *testing.T) { testenv.Virtual(t, testLoadBucket) }
+
+func testLoadBucket(t *testing.T) {
+	s := newShell(t)
 	server := s3fake.Start(t)
 	const dirs = 3000
 	var rows bytes.Buffer

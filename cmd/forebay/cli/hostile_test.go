@@ -19,11 +19,14 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestUnknownCommands checks that an unknown subcommand is a usage error with a suggestion, and
 // that a parent command such as "fs" prints its help when run without arguments.
-func TestUnknownCommands(t *testing.T) {
+func TestUnknownCommands(t *testing.T) { testenv.Virtual(t, testUnknownCommands) }
+
+func testUnknownCommands(t *testing.T) {
 	for _, args := range [][]string{
 		{"fs", "lss", "/"}, {"admin", "bogus"}, {"admin", "journal", "bogus"},
 		{"admin", "journal", "quorum", "bogus"}, {"config", "shwo"},
@@ -47,7 +50,9 @@ func TestUnknownCommands(t *testing.T) {
 }
 
 // TestBadGlobalFlags checks the errors for invalid values of global flags.
-func TestBadGlobalFlags(t *testing.T) {
+func TestBadGlobalFlags(t *testing.T) { testenv.Virtual(t, testBadGlobalFlags) }
+
+func testBadGlobalFlags(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken.yaml")
 	if err := os.WriteFile(broken, []byte("client:\n  tiemout: 5s\n"), 0o600); err != nil {
 		t.Fatal(err)
@@ -73,7 +78,9 @@ func TestBadGlobalFlags(t *testing.T) {
 }
 
 // TestRolesRefuse checks that server commands reject invalid flags before starting.
-func TestRolesRefuse(t *testing.T) {
+func TestRolesRefuse(t *testing.T) { testenv.Virtual(t, testRolesRefuse) }
+
+func testRolesRefuse(t *testing.T) {
 	for _, tt := range []struct {
 		args []string
 		want string
@@ -137,10 +144,8 @@ func (e blockedReader) Read([]byte) (int, error) {
 // TestInterrupts checks that Ctrl-C exits with 130 and leaves no partial file, whether it arrives
 // before the command, while it waits for input, or during a copy.
 func TestInterrupts(t *testing.T) {
-	s := newShell(t)
-	dir := t.TempDir()
-
-	t.Run("waiting for input", func(t *testing.T) {
+	testenv.RunVirtual(t, "waiting for input", func(t *testing.T) {
+		s := newShell(t)
 		ctx, interrupt := context.WithCancel(context.Background())
 		in := blockedReader{make(chan struct{}), make(chan struct{})}
 		defer close(in.never)
@@ -151,7 +156,9 @@ func TestInterrupts(t *testing.T) {
 		s.fails(exitNotFound, "fs", "stat", "/typed")
 	})
 
-	t.Run("before it begins", func(t *testing.T) {
+	testenv.RunVirtual(t, "before it begins", func(t *testing.T) {
+		s := newShell(t)
+		dir := t.TempDir()
 		ctx, interrupt := context.WithCancel(context.Background())
 		interrupt()
 
@@ -167,9 +174,11 @@ func TestInterrupts(t *testing.T) {
 		s.fails(exitNotFound, "fs", "stat", "/a")
 	})
 
-	t.Run("in a copy", func(t *testing.T) {
+	testenv.RunVirtual(t, "in a copy", func(t *testing.T) {
+		s := newShell(t)
 		ctx, interrupt := context.WithCancel(context.Background())
 		s.ok("fs", "mkdir", "/in")
+
 		code, _, errs := s.with(ctx, &cutReader{n: 3 << 20, cut: interrupt}, "fs", "put", "-w",
 			"THROUGH", "-", "/in/cut")
 		if code != exitInterrupted {
@@ -197,7 +206,9 @@ func (r *cutReader) Read(p []byte) (int, error) {
 
 // TestHostileNames checks that names with control characters, quotes, maximum length or leading
 // dashes survive put and get, list as one line each, and are exact in JSON.
-func TestHostileNames(t *testing.T) {
+func TestHostileNames(t *testing.T) { testenv.Virtual(t, testHostileNames) }
+
+func testHostileNames(t *testing.T) {
 	s := newShell(t)
 	names := []string{
 		"new\nline", "tab\tstop", "\x1b[31mred", `quote"back\slash`, "<b>&amp;", "-rf", "--help",
@@ -266,6 +277,10 @@ func TestHostileNames(t *testing.T) {
 // TestTreeCopyContinuesAfterErrors checks that each entry that cannot be copied is reported once
 // and that the rest is copied.
 func TestTreeCopyContinuesAfterErrors(t *testing.T) {
+	testenv.Virtual(t, testTreeCopyContinuesAfterErrors)
+}
+
+func testTreeCopyContinuesAfterErrors(t *testing.T) {
 	s := newShell(t)
 	dir := t.TempDir()
 	for _, name := range []string{"good/a", "taken/b", "zz/c", "bad\xff/d"} {
@@ -337,7 +352,9 @@ func exitWrongStateOrExists(t *testing.T, s *shell) int {
 
 // TestEachErrorOnce checks that a command prints each error once and exits with the code of the
 // first.
-func TestEachErrorOnce(t *testing.T) {
+func TestEachErrorOnce(t *testing.T) { testenv.Virtual(t, testEachErrorOnce) }
+
+func testEachErrorOnce(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/d")
 
@@ -368,7 +385,9 @@ func TestEachErrorOnce(t *testing.T) {
 
 // TestJSONShapes checks that list commands print one array and other commands one object, even when
 // empty.
-func TestJSONShapes(t *testing.T) {
+func TestJSONShapes(t *testing.T) { testenv.Virtual(t, testJSONShapes) }
+
+func testJSONShapes(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/d")
 	s.ok("fs", "touch", "/d/f")
@@ -398,7 +417,9 @@ func TestJSONShapes(t *testing.T) {
 }
 
 // TestNoProgressBar checks that no progress bar is written when standard error is not a terminal.
-func TestNoProgressBar(t *testing.T) {
+func TestNoProgressBar(t *testing.T) { testenv.Virtual(t, testNoProgressBar) }
+
+func testNoProgressBar(t *testing.T) {
 	s := newShell(t)
 	began := time.Now()
 	code, out, errs := s.with(context.Background(), bytes.NewReader(make([]byte, 2<<20)), "fs", "put", "-", "/f")

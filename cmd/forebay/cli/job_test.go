@@ -5,12 +5,15 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestJobs submits, watches, lists and controls jobs, and checks that invalid jobs are rejected at
 // submission.
-func TestJobs(t *testing.T) {
-	s, dir := shared(t)
+func TestJobs(t *testing.T) { testenv.Virtual(t, testJobs) }
+
+func testJobs(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	src := localTree(t)
 	s.ok("fs", "put", "-r", src, dir+"/in")
 
@@ -69,8 +72,10 @@ func TestJobs(t *testing.T) {
 
 // TestSyncAndLists checks that sync removes extra files from the target, and that --from-file
 // submits one job per 1,000 paths.
-func TestSyncAndLists(t *testing.T) {
-	s, dir := shared(t)
+func TestSyncAndLists(t *testing.T) { testenv.Virtual(t, testSyncAndLists) }
+
+func testSyncAndLists(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	src := t.TempDir()
 	local(t, src, map[string]string{"a b": "1", "c": "2", "list": dir + "/in/a b\r\n\n" + dir + "/in/c"})
 

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeJobs implements the Jobs service with canned responses, and records the requests.
@@ -135,7 +136,9 @@ func (f *fakeJobs) serve(t *testing.T) (environ []string) {
 
 // TestWhatIsSubmitted checks the JobSpec that each flag produces, and that flags of other job kinds
 // are rejected without an RPC.
-func TestWhatIsSubmitted(t *testing.T) {
+func TestWhatIsSubmitted(t *testing.T) { testenv.Virtual(t, testWhatIsSubmitted) }
+
+func testWhatIsSubmitted(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
 	for _, test := range []struct {
@@ -183,7 +186,9 @@ func TestWhatIsSubmitted(t *testing.T) {
 
 // TestRefusedJobs checks that an error from the master is printed once and determines the exit
 // code.
-func TestRefusedJobs(t *testing.T) {
+func TestRefusedJobs(t *testing.T) { testenv.Virtual(t, testRefusedJobs) }
+
+func testRefusedJobs(t *testing.T) {
 	f := &fakeJobs{jobs: []*pb.Job{{Id: 1}}}
 	environ := f.serve(t)
 	for kind, want := range map[dfs.Kind]int{
@@ -207,7 +212,9 @@ func TestRefusedJobs(t *testing.T) {
 
 // TestWatchedJobs checks that watch prints the result of every job and exits with 1 if any did not
 // succeed.
-func TestWatchedJobs(t *testing.T) {
+func TestWatchedJobs(t *testing.T) { testenv.Virtual(t, testWatchedJobs) }
+
+func testWatchedJobs(t *testing.T) {
 	spec, n := &pb.JobSpec{Kind: "load", Paths: []string{"/a"}}, &pb.JobCounts{Found: 2, Done: 2}
 	ended := func(id uint64, state pb.JobState, reason string) *pb.Job {
 		return &pb.Job{
@@ -261,7 +268,9 @@ func (h interruptingHost) Sleep(ctx context.Context, _ time.Duration) error {
 
 // TestWatchInterrupted checks that Ctrl-C exits with 130 and explains that the job is still
 // running.
-func TestWatchInterrupted(t *testing.T) {
+func TestWatchInterrupted(t *testing.T) { testenv.Virtual(t, testWatchInterrupted) }
+
+func testWatchInterrupted(t *testing.T) {
 	f := &fakeJobs{
 		jobs: []*pb.Job{
 			{Id: 1, Spec: &pb.JobSpec{Kind: "load"}, State: pb.JobState_JOB_RUNNING, Counts: &pb.JobCounts{}},
@@ -287,7 +296,9 @@ func TestWatchInterrupted(t *testing.T) {
 
 // TestListedJobs checks that paged responses are joined into one list, with one line or object per
 // job.
-func TestListedJobs(t *testing.T) {
+func TestListedJobs(t *testing.T) { testenv.Virtual(t, testListedJobs) }
+
+func testListedJobs(t *testing.T) {
 	f := &fakeJobs{page: 2}
 	for id := uint64(5); id > 0; id-- {
 		f.jobs = append(f.jobs, &pb.Job{
@@ -328,7 +339,9 @@ func TestListedJobs(t *testing.T) {
 
 // TestControlledJobs checks that each job is handled separately and that the first error determines
 // the exit code.
-func TestControlledJobs(t *testing.T) {
+func TestControlledJobs(t *testing.T) { testenv.Virtual(t, testControlledJobs) }
+
+func testControlledJobs(t *testing.T) {
 	environ := (&fakeJobs{}).serve(t)
 	for _, test := range []struct {
 		line, out, errs string
@@ -351,7 +364,9 @@ func TestControlledJobs(t *testing.T) {
 
 // TestPolicyRequests checks the request that each policy flag produces, distinguishing true, false
 // and unset.
-func TestPolicyRequests(t *testing.T) {
+func TestPolicyRequests(t *testing.T) { testenv.Virtual(t, testPolicyRequests) }
+
+func testPolicyRequests(t *testing.T) {
 	f := &fakeJobs{policies: &pb.PolicySet{}}
 	environ := f.serve(t)
 	put := func(before string, p *pb.Policy) *pb.PoliciesRequest {
@@ -393,7 +408,9 @@ func TestPolicyRequests(t *testing.T) {
 }
 
 // TestListedPolicies checks that policies keep their order and that JSON omits unset fields.
-func TestListedPolicies(t *testing.T) {
+func TestListedPolicies(t *testing.T) { testenv.Virtual(t, testListedPolicies) }
+
+func testListedPolicies(t *testing.T) {
 	f := &fakeJobs{policies: &pb.PolicySet{Policies: []*pb.Policy{
 		{Name: "z", Pattern: "/z", Pin: new(false), Replicas: new(int32(2))},
 		{Name: "a", Pattern: "/a", OlderNs: int64(time.Hour), LargerBytes: 1024, Expire: new(true)},

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestAgeFlag checks valid and invalid ages.
@@ -31,7 +32,9 @@ func TestAgeFlag(t *testing.T) {
 }
 
 // TestPrintJob checks the text output for jobs in each state, including the escaping of names.
-func TestPrintJob(t *testing.T) {
+func TestPrintJob(t *testing.T) { testenv.Virtual(t, testPrintJob) }
+
+func testPrintJob(t *testing.T) {
 	second := int64(time.Second)
 	for _, test := range []struct {
 		job  *pb.Job
@@ -117,8 +120,10 @@ func TestConditionsText(t *testing.T) {
 }
 
 // TestJobChains checks the exit codes of dependent jobs (--after) and of invalid job arguments.
-func TestJobChains(t *testing.T) {
-	s, at := shared(t)
+func TestJobChains(t *testing.T) { testenv.Virtual(t, testJobChains) }
+
+func testJobChains(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.play(at, "",
 		[]step{
 			{line: "fs put - AT/a/f", in: "x", code: exitNotFound, errs: "AT/a"}, {line: "fs mkdir AT/a"},

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // client returns a client of the test cluster that acts as root. The client is closed when the test
@@ -45,8 +46,10 @@ func (s *shell) link(to, at string) {
 }
 
 // TestLinks checks that ls shows symbolic links, and that cp and get copy them as links.
-func TestLinks(t *testing.T) {
-	s, dir := shared(t)
+func TestLinks(t *testing.T) { testenv.Virtual(t, testLinks) }
+
+func testLinks(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	local := t.TempDir()
 	s.play(dir, local, []step{
 		{line: "fs mkdir AT/d"}, {line: "fs put - AT/d/file", in: "content"}, {line: "fs put - AT/other", in: "x"},
@@ -76,8 +79,10 @@ func TestLinks(t *testing.T) {
 }
 
 // TestLinksToDirectories checks the commands on paths that lead through a symbolic link.
-func TestLinksToDirectories(t *testing.T) {
-	s, dir := shared(t)
+func TestLinksToDirectories(t *testing.T) { testenv.Virtual(t, testLinksToDirectories) }
+
+func testLinksToDirectories(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.play(dir, t.TempDir(), []step{
 		{line: "fs mkdir AT/v1 AT/v2"}, {line: "fs ln -s v1 AT/latest"}, {line: "fs test -d AT/latest"},
 		{line: "fs mkdir -p AT/latest AT/latest/d"}, {line: "fs put - AT/latest/d/f", in: "one"},
@@ -102,8 +107,10 @@ func TestLinksToDirectories(t *testing.T) {
 }
 
 // TestLinksDestroyNothing checks copies and moves whose source and target are joined by a link.
-func TestLinksDestroyNothing(t *testing.T) {
-	s, dir := shared(t)
+func TestLinksDestroyNothing(t *testing.T) { testenv.Virtual(t, testLinksDestroyNothing) }
+
+func testLinksDestroyNothing(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.play(dir, "", []step{
 		{line: "fs mkdir -p AT/a/d AT/b/d AT/c"}, {line: "fs put - AT/a/d/f", in: "data"},
 		{line: "fs ln -s AT/a/d/f AT/b/d/f"}, {line: "fs ln -s AT/a/d AT/c/d"},
@@ -117,8 +124,10 @@ func TestLinksDestroyNothing(t *testing.T) {
 }
 
 // TestPlantedLinks checks the commands that resolve a path first and then change the real path.
-func TestPlantedLinks(t *testing.T) {
-	s, dir := shared(t)
+func TestPlantedLinks(t *testing.T) { testenv.Virtual(t, testPlantedLinks) }
+
+func testPlantedLinks(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.play(dir, t.TempDir(), []step{
 		{line: "fs mkdir AT/secret AT/d"}, {line: "fs ln -s secret AT/x"}, {line: "fs chown -R daemon AT/x"},
 		{line: "fs getfacl AT/x", has: "secret"},
@@ -130,8 +139,10 @@ func TestPlantedLinks(t *testing.T) {
 }
 
 // TestHardLinks checks that ln behaves like ln(1) and that all links refer to the same file.
-func TestHardLinks(t *testing.T) {
-	s, dir := shared(t)
+func TestHardLinks(t *testing.T) { testenv.Virtual(t, testHardLinks) }
+
+func testHardLinks(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.play(dir, "", []step{
 		{line: "fs mkdir AT/d"}, {line: "fs put - AT/f", in: "content"},
 		{line: "fs stat --json AT/f", has: `"links": 1`},
@@ -160,8 +171,10 @@ func TestHardLinks(t *testing.T) {
 
 // TestGetDoesNotFollowLinks runs "fs get" to create a local symbolic link. It checks that this link
 // cannot redirect the files of a later "fs get" to a place outside the destination directory.
-func TestGetDoesNotFollowLinks(t *testing.T) {
-	s, dir := shared(t)
+func TestGetDoesNotFollowLinks(t *testing.T) { testenv.Virtual(t, testGetDoesNotFollowLinks) }
+
+func testGetDoesNotFollowLinks(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	local, outside := t.TempDir(), t.TempDir()
 	s.play(dir, local, []step{{line: "fs mkdir -p AT/a/d AT/b/d/x"}, {line: "fs put - AT/b/d/x/planted", in: "x"}})
 	s.link(outside, dir+"/a/d/x")
@@ -187,8 +200,10 @@ func TestGetDoesNotFollowLinks(t *testing.T) {
 
 // TestSpecialFilesAreNotCopied checks that commands and jobs refuse to copy a FIFO instead of
 // turning it into an empty regular file.
-func TestSpecialFilesAreNotCopied(t *testing.T) {
-	s, dir := shared(t)
+func TestSpecialFilesAreNotCopied(t *testing.T) { testenv.Virtual(t, testSpecialFilesAreNotCopied) }
+
+func testSpecialFilesAreNotCopied(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	s.ok("fs", "mkdir", dir+"/d")
 	if err := fuseclient.For(s.client()).Special(t.Context(), dfs.Path(dir+"/d/pipe"), "fifo"); err != nil {
 		t.Fatal(err)

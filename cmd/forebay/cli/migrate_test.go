@@ -5,13 +5,17 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestMigrateTable checks that invalid migrations are rejected before any change, that an
 // interrupted one resumes, and that the old store stays readable. Package testcluster tests
 // migration under load.
-func TestMigrateTable(t *testing.T) {
-	s, dir := shared(t)
+func TestMigrateTable(t *testing.T) { testenv.Virtual(t, testMigrateTable) }
+
+func testMigrateTable(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	disk := t.TempDir()
 	local(t, disk, map[string]string{"old/d/f": "content", "old/empty": "", "full/f": "another's"})
 	if err := errors.Join(os.Mkdir(filepath.Join(disk, "new"), 0o755), os.Mkdir(filepath.Join(disk, "third"), 0o755),

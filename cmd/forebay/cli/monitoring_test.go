@@ -14,11 +14,14 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/admincmd"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestTop checks that reads appear in top, under the file's path.
-func TestTop(t *testing.T) {
-	s := ownCluster(t)
+func TestTop(t *testing.T) { testenv.Virtual(t, testTop) }
+
+func testTop(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"hot": strings.Repeat("x", 1000)})
 	s.ok("fs", "mount", "/m", dir)
@@ -28,6 +31,7 @@ func TestTop(t *testing.T) {
 	var a admin.Activity
 	for deadline := time.Now().Add(30 * time.Second); len(a.HotFiles) == 0 && time.Now().Before(deadline); {
 		s.ok("fs", "cat", "/m/hot")
+		time.Sleep(100 * time.Millisecond)
 		if err := json.Unmarshal([]byte(s.ok("top", "-n", "1", "--json")), &a); err != nil {
 			t.Fatal(err)
 		}
@@ -40,8 +44,10 @@ func TestTop(t *testing.T) {
 
 // TestCollect checks that a bundle has each server's files and no secrets, and that it is written
 // even if a master is down.
-func TestCollect(t *testing.T) {
-	s := ownCluster(t)
+func TestCollect(t *testing.T) { testenv.Virtual(t, testCollect) }
+
+func testCollect(t *testing.T) {
+	s := newShell(t)
 	name := filepath.Join(t.TempDir(), "bundle.tar.gz")
 	var report admin.Report
 	if err := json.Unmarshal([]byte(s.ok("admin", "report", "--json")), &report); err != nil {
@@ -109,8 +115,7 @@ func TestNoCluster(t *testing.T) {
 	for _, args := range [][]string{
 		{"fs", "ls", "/a", "/b"}, {"job", "ls"}, {"admin", "report"}, {"top"}, {"mount", "none"},
 	} {
-		t.Run(strings.Join(args, " "), func(t *testing.T) {
-			t.Parallel()
+		testenv.RunVirtual(t, strings.Join(args, " "), func(t *testing.T) {
 			code, _, errs := forebay(t, environ, args...)
 			if code != exitUnavailable || strings.Count(errs, "\n") != 1 || !strings.Contains(errs, "forebay up") {
 				t.Errorf("exit code %d: %s", code, errs)

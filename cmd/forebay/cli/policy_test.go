@@ -1,10 +1,16 @@
 package cli
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
+)
 
 // TestPolicies adds, explains, enforces and removes policies, and checks that invalid ones are
 // rejected.
-func TestPolicies(t *testing.T) {
+func TestPolicies(t *testing.T) { testenv.Virtual(t, testPolicies) }
+
+func testPolicies(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "/logs")
 	s.ok("fs", "mkdir", "/models")
@@ -63,8 +69,10 @@ func TestPolicies(t *testing.T) {
 
 // TestArchivedFile checks a file that a --move-to policy has replaced with a symbolic link. cp, get
 // and policy explain must use the moved file and not the link.
-func TestArchivedFile(t *testing.T) {
-	s, dir := shared(t)
+func TestArchivedFile(t *testing.T) { testenv.Virtual(t, testArchivedFile) }
+
+func testArchivedFile(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	here := t.TempDir()
 	s.play(dir, here, []step{
 		{line: "fs mkdir AT/logs AT/cold"},

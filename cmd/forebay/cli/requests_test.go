@@ -5,16 +5,18 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
 // TestRequestsPerChange counts the requests that a bucket gets for changes of a small, known file.
 // The server enforces few conditions, which is the expensive case.
-func TestRequestsPerChange(t *testing.T) {
-	t.Parallel()
+func TestRequestsPerChange(t *testing.T) { testenv.Virtual(t, testRequestsPerChange) }
+
+func testRequestsPerChange(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Conditions = s3fake.AsMinIO
-	s := ownCluster(t)
+	s := newShell(t)
 	s.mountBucket("/b", "s3://bucket", server.Options(), "--sync", "1h")
 	s.play("/b", "", []step{{line: "fs ls AT"}, {line: "fs put - AT/f", in: "0"}, {line: "fs put - AT/other", in: "x"}})
 
@@ -51,10 +53,11 @@ func TestRequestsPerChange(t *testing.T) {
 
 // TestRenameKeepsCachedData renames a file whose ETag changes, because it was uploaded in parts,
 // and then the directory of another such file.
-func TestRenameKeepsCachedData(t *testing.T) {
-	t.Parallel()
+func TestRenameKeepsCachedData(t *testing.T) { testenv.Virtual(t, testRenameKeepsCachedData) }
+
+func testRenameKeepsCachedData(t *testing.T) {
 	server := s3fake.Start(t)
-	s := ownCluster(t)
+	s := newShell(t)
 	s.mountBucket("/b", "s3://bucket", server.Options())
 
 	content := strings.Repeat("x", 6<<20)
@@ -71,11 +74,12 @@ func TestRenameKeepsCachedData(t *testing.T) {
 }
 
 // TestDoctorReportsConditions checks that a store's missing conditions are advice, not a problem.
-func TestDoctorReportsConditions(t *testing.T) {
-	t.Parallel()
+func TestDoctorReportsConditions(t *testing.T) { testenv.Virtual(t, testDoctorReportsConditions) }
+
+func testDoctorReportsConditions(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Conditions = s3fake.AsMinIO
-	s := ownCluster(t)
+	s := newShell(t)
 	s.mountBucket("/b", "s3://bucket", server.Options())
 	poll(t, "doctor has advice", func() bool { return strings.Contains(s.doctor(), "replace only if not removed") })
 	s.ok("admin", "doctor")

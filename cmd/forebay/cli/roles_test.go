@@ -14,6 +14,7 @@ import (
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // screen is a buffer that can be read while a command writes to it.
@@ -100,7 +101,9 @@ func freePorts(t *testing.T, n int) int {
 
 // TestUpStopsAndComesBack checks that up exits cleanly, and that restarting with the same --dir
 // restores the files, port and workers.
-func TestUpStopsAndComesBack(t *testing.T) {
+func TestUpStopsAndComesBack(t *testing.T) { testenv.Virtual(t, testUpStopsAndComesBack) }
+
+func testUpStopsAndComesBack(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new", "state")
 	port := freePorts(t, clusterPorts)
 	environ := []string{fmt.Sprintf("FOREBAY_MASTERS=127.0.0.1:%d", port), "FOREBAY_CLIENT_USER=root"}
@@ -162,7 +165,9 @@ func TestUpStopsAndComesBack(t *testing.T) {
 // TestRolesStopAndComeBack checks that a master and a worker configured with --set serve requests,
 // stop cleanly and keep their state across a restart. The worker is configured to run no jobs, so a
 // job must stay queued until a job-worker starts.
-func TestRolesStopAndComeBack(t *testing.T) {
+func TestRolesStopAndComeBack(t *testing.T) { testenv.Virtual(t, testRolesStopAndComeBack) }
+
+func testRolesStopAndComeBack(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -261,7 +266,9 @@ func origins(t *testing.T, environ []string, args ...string) map[string]config.S
 
 // TestOrigins checks the precedence of flags, environment, file and defaults, and the reported
 // origin of each key.
-func TestOrigins(t *testing.T) {
+func TestOrigins(t *testing.T) { testenv.Virtual(t, testOrigins) }
+
+func testOrigins(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "forebay.yaml")
 	if err := os.WriteFile(file, []byte("client:\n  timeout: 11s\n  user: filed\n  masters: [file:1]\n"),
 		0o600); err != nil {
@@ -301,7 +308,9 @@ func TestOrigins(t *testing.T) {
 }
 
 // TestConfigForms checks that show and keys list every key once, with the right columns.
-func TestConfigForms(t *testing.T) {
+func TestConfigForms(t *testing.T) { testenv.Virtual(t, testConfigForms) }
+
+func testConfigForms(t *testing.T) {
 	_, plain, _ := forebay(t, nil, "config", "show")
 	_, origin, _ := forebay(t, nil, "config", "show", "--origin")
 	_, keys, _ := forebay(t, nil, "config", "keys")
@@ -330,7 +339,9 @@ func TestConfigForms(t *testing.T) {
 }
 
 // TestVersionForms checks that the version command and the --version flag agree.
-func TestVersionForms(t *testing.T) {
+func TestVersionForms(t *testing.T) { testenv.Virtual(t, testVersionForms) }
+
+func testVersionForms(t *testing.T) {
 	s := &shell{t: t}
 	info := s.object("version")
 	for _, key := range []string{"version", "go", "platform", "commit"} {

@@ -4,11 +4,14 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestSnapshotCommands runs the commands for dataset snapshots on a file system.
-func TestSnapshotCommands(t *testing.T) {
-	s, dir := shared(t)
+func TestSnapshotCommands(t *testing.T) { testenv.Virtual(t, testSnapshotCommands) }
+
+func testSnapshotCommands(t *testing.T) {
+	s, dir := newShellWithDir(t)
 	src := t.TempDir()
 	local(t, src, map[string]string{"a": "1", "sub/b": "22", "c\x1b": "333"})
 

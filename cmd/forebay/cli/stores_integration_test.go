@@ -27,7 +27,7 @@ func TestMinIOAsSecondWriter(t *testing.T) {
 	}
 
 	check(t, server.Client.RemoveObject(t.Context(), bucket, "deleted/x", minio.RemoveObjectOptions{}))
-	s := ownCluster(t)
+	s := newShell(t)
 	target := t.TempDir()
 	s.mountBucket("/b", "s3://"+bucket, server.Options())
 	if out := s.ok("fs", "ls", "-R", "/b"); strings.Contains(out, "deleted") || !strings.Contains(out, "/b/z") {

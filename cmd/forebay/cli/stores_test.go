@@ -43,23 +43,15 @@ func poll(t *testing.T, what string, done func() bool) {
 	}
 }
 
-// ownCluster starts a private cluster, for tests that check the output of admin doctor and so must
-// not see other tests' problems.
-func ownCluster(t *testing.T) *shell {
-	s, stop := startShell(t, t.TempDir())
-	t.Cleanup(func() { _ = stop() })
-	return s
-}
-
 func (s *shell) doctor() string {
 	_, out, _ := forebay(s.t, s.environ, "admin", "doctor")
 	return out
 }
 
 // mountDirectory creates a local directory with the given files, and mounts it as an under store in
-// the shared cluster. It returns the mount point (at) and the local directory (dir).
+// a new cluster. It returns the mount point (at) and the local directory (dir).
 func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *shell, at, dir string) {
-	s, at = shared(t)
+	s, at = newShellWithDir(t)
 	at = at + "/m"
 	dir = t.TempDir()
 	local(t, dir, files)
@@ -82,7 +74,9 @@ func wantFile(t *testing.T, path, want string) {
 	}
 }
 
-func TestStoreSymlinks(t *testing.T) {
+func TestStoreSymlinks(t *testing.T) { testenv.Virtual(t, testStoreSymlinks) }
+
+func testStoreSymlinks(t *testing.T) {
 	s, at, dir := mountDirectory(t,
 		map[string]string{"releases/v1/model": "precious", "job/log": "log", "copy/stale": "x"})
 	check(t, os.Symlink("../releases/v1", dir+"/job/current"),
@@ -122,7 +116,9 @@ func TestStoreSymlinks(t *testing.T) {
 // TestUnseenEntriesSurvive checks that no command overwrites a file that another program created in
 // the under store after Forebay listed the directory. With --sync never, Forebay cannot know of the
 // file, so the under store's create-if-absent operation must prevent the overwrite.
-func TestUnseenEntriesSurvive(t *testing.T) {
+func TestUnseenEntriesSurvive(t *testing.T) { testenv.Virtual(t, testUnseenEntriesSurvive) }
+
+func testUnseenEntriesSurvive(t *testing.T) {
 	for sync, lines := range map[string][]string{
 		"1m": {
 			"fs put - AT/X", "fs put -w ASYNC_THROUGH - AT/X", "fs cp AT/ours AT/X", "fs mv AT/ours AT/X",
@@ -146,13 +142,14 @@ func TestUnseenEntriesSurvive(t *testing.T) {
 
 // TestPersistConflict checks that persisting a file does not overwrite one that another program has
 // created at the same path.
-func TestPersistConflict(t *testing.T) {
-	t.Parallel()
+func TestPersistConflict(t *testing.T) { testenv.Virtual(t, testPersistConflict) }
+
+func testPersistConflict(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 
-	s := ownCluster(t)
+	s := newShell(t)
 	dir := t.TempDir()
 	s.play("/m", dir, []step{
 		{line: "fs mount AT LOCAL"},
@@ -174,6 +171,10 @@ func TestPersistConflict(t *testing.T) {
 }
 
 func TestRecursiveRemovalSparesUnseenEntries(t *testing.T) {
+	testenv.Virtual(t, testRecursiveRemovalSparesUnseenEntries)
+}
+
+func testRecursiveRemovalSparesUnseenEntries(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"t/a": "a", "t/sub/b": "b", "unlisted/c": "c", "odd/d": "d"})
 	s.ok("fs", "ls", "-R", at+"/t")
 	local(t, dir, map[string]string{"t/sub/theirs": "theirs"})
@@ -193,7 +194,9 @@ func TestRecursiveRemovalSparesUnseenEntries(t *testing.T) {
 	}
 }
 
-func TestStorePermissions(t *testing.T) {
+func TestStorePermissions(t *testing.T) { testenv.Virtual(t, testStorePermissions) }
+
+func testStorePermissions(t *testing.T) {
 	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t,
 		map[string]string{"private/deep/f": "secret", "later/f": "open", "home/root/f": "x"}, "--sync", "0s")
@@ -236,6 +239,10 @@ func TestStorePermissions(t *testing.T) {
 // current owner in the under store, not the cached owner. Another program replaces a user's file
 // with one owned by root, and the user must then be unable to remove or rename it.
 func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
+	testenv.Virtual(t, testStickyDirectoryUsesCurrentOwner)
+}
+
+func testStickyDirectoryUsesCurrentOwner(t *testing.T) {
 	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, nil)
 	check(t, os.Mkdir(dir+"/tmp", 0o777), os.Chmod(dir+"/tmp", 0o777|os.ModeSticky))
@@ -263,13 +270,14 @@ func TestStickyDirectoryUsesCurrentOwner(t *testing.T) {
 		[]step{{line: "--user 1234 fs put - AT/tmp/d/planted", in: "x", code: 5, errs: "permission denied"}})
 }
 
-func TestReplacedDirectoryStore(t *testing.T) {
-	t.Parallel()
+func TestReplacedDirectoryStore(t *testing.T) { testenv.Virtual(t, testReplacedDirectoryStore) }
+
+func testReplacedDirectoryStore(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 
-	s := ownCluster(t)
+	s := newShell(t)
 	dir := filepath.Join(t.TempDir(), "share")
 	local(t, dir, map[string]string{"f": "cached"})
 	s.play("/m", dir, []step{
@@ -299,7 +307,9 @@ func TestReplacedDirectoryStore(t *testing.T) {
 
 // TestAwkwardKeys uses a bucket with unusual keys, some of which are not valid paths. Commands must
 // either process each key or name it in an error, and must then exit with a nonzero code.
-func TestAwkwardKeys(t *testing.T) {
+func TestAwkwardKeys(t *testing.T) { testenv.Virtual(t, testAwkwardKeys) }
+
+func testAwkwardKeys(t *testing.T) {
 	long := strings.Repeat("n", 200)
 	reachable := []string{
 		"plain", "sp ace", "trailing ", "per%20cent", "plus+", "q?x=1", "hash#", `back\slash`,
@@ -320,7 +330,7 @@ func TestAwkwardKeys(t *testing.T) {
 		server.Put(key, key)
 	}
 
-	s := ownCluster(t)
+	s := newShell(t)
 	target := t.TempDir()
 	s.mountBucket("/b", "s3://bucket", server.Options())
 
@@ -358,7 +368,10 @@ func wantNamed(t *testing.T, command, output string, keys []string) {
 // restarts the cluster. The master must then finish the rename, although the client that requested
 // it is gone.
 func TestDirectoryRenameSurvivesRestart(t *testing.T) {
-	t.Parallel()
+	testenv.Virtual(t, testDirectoryRenameSurvivesRestart)
+}
+
+func testDirectoryRenameSurvivesRestart(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -377,16 +390,15 @@ func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 		return nil
 	})
 
-	s, stop := startShell(t, state)
+	s, cluster := startShell(t, state)
 	s.mountBucket("/b", "s3://bucket", server.Options())
 	s.ok("fs", "ls", "/b/from")
 	s.fails(exitUnavailable, "--timeout", "2s", "fs", "mv", "/b/from", "/b/to")
 	poll(t, "doctor reports the rename", func() bool { return strings.Contains(s.doctor(), "/b/from to /b/to") })
-	check(t, stop())
+	check(t, cluster.Stop(t.Context()))
 
 	server.Fail(nil)
-	s, stop = startShell(t, state)
-	defer func() { _ = stop() }()
+	s, _ = startShell(t, state)
 	poll(t, "the rename has finished", func() bool { return !strings.Contains(s.doctor(), "rename") })
 	s.play("/b", "", []step{{line: "fs test AT/from", code: 1}, {line: "fs cat AT/to/50", out: "50"}})
 	if keys := server.Keys(); len(keys) != 101 || keys[0] != "to/" {
@@ -394,15 +406,16 @@ func TestDirectoryRenameSurvivesRestart(t *testing.T) {
 	}
 }
 
-func TestHungStore(t *testing.T) {
-	t.Parallel()
+func TestHungStore(t *testing.T) { testenv.Virtual(t, testHungStore) }
+
+func testHungStore(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
 
 	server := s3fake.Start(t)
 	server.Put("dir/f", "cached")
-	s := ownCluster(t)
+	s := newShell(t)
 	s.mountBucket("/b", "s3://bucket", server.Options(), "--sync", "1ms")
 	s.play("/b", "", []step{{line: "fs ls AT/dir", has: "AT/dir/f"}, {line: "fs cat AT/dir/f", out: "cached"}})
 	answers := make(chan struct{})
@@ -411,6 +424,7 @@ func TestHungStore(t *testing.T) {
 		return nil
 	})
 
+	time.Sleep(time.Second) // A sync is due.
 	s.play("/b", "", []step{
 		{line: "fs cat AT/dir/f", out: "cached"},
 		{line: "fs ls AT/dir", has: "AT/dir/f"},
@@ -423,7 +437,9 @@ func TestHungStore(t *testing.T) {
 	poll(t, "the change is visible", func() bool { return s.ok("fs", "cat", "/b/dir/f") == "changed" })
 }
 
-func TestMountUpdate(t *testing.T) {
+func TestMountUpdate(t *testing.T) { testenv.Virtual(t, testMountUpdate) }
+
+func testMountUpdate(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Put("f", "f")
 	var accepted atomic.Value
@@ -436,7 +452,7 @@ func TestMountUpdate(t *testing.T) {
 		return nil
 	})
 
-	s := ownCluster(t)
+	s := newShell(t)
 	s.mountBucket("/b", "s3://bucket", server.Options())
 	s.play("/b", "", []step{{line: "fs mounts", has: "auto"}, {line: "fs cat AT/f", out: "f"}})
 	id := s.object("fs", "stat", "/b/f")["id"]
@@ -461,14 +477,18 @@ func TestMountUpdate(t *testing.T) {
 	}
 }
 
-func TestListFileOnSyncingMount(t *testing.T) {
+func TestListFileOnSyncingMount(t *testing.T) { testenv.Virtual(t, testListFileOnSyncingMount) }
+
+func testListFileOnSyncingMount(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"f": "x"}, "--sync", "0s")
 	s.play(at, dir, []step{{line: "fs ls AT/f", has: "AT/f"}})
 }
 
 // TestUnwritableStoreRoot checks that overwrites and asynchronous writes work in a subdirectory of
 // an under store whose top directory is not writable.
-func TestUnwritableStoreRoot(t *testing.T) {
+func TestUnwritableStoreRoot(t *testing.T) { testenv.Virtual(t, testUnwritableStoreRoot) }
+
+func testUnwritableStoreRoot(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"team/f": "old"})
 	root, err := os.Open(dir)
 	check(t, err)
@@ -491,7 +511,11 @@ func TestUnwritableStoreRoot(t *testing.T) {
 // program changes the same files in the under store. Persisting, renaming or removing the cached
 // files must not destroy those later changes.
 func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
-	s := ownCluster(t)
+	testenv.Virtual(t, testDelayedOverwriteSparesLaterWrite)
+}
+
+func testDelayedOverwriteSparesLaterWrite(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"persisted": "old", "moved": "old", "removed": "old", "earlier": "old"})
 	s.play("/m", dir, []step{{line: "fs mount AT LOCAL"}, {line: "fs cat AT/earlier", out: "old"}})
@@ -526,6 +550,10 @@ func TestDelayedOverwriteSparesLaterWrite(t *testing.T) {
 // closed. While a user is overwriting a file, another program replaces it with a file owned by
 // root, so Close must fail.
 func TestOverwriteRechecksPermissions(t *testing.T) {
+	testenv.Virtual(t, testOverwriteRechecksPermissions)
+}
+
+func testOverwriteRechecksPermissions(t *testing.T) {
 	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, map[string]string{"f": "mine"})
 	check(t, os.Chmod(dir, 0o755), os.Chown(dir+"/f", 1234, 1234))
@@ -549,7 +577,9 @@ func TestOverwriteRechecksPermissions(t *testing.T) {
 // TestCopiesDropSetID checks that a copy made by root loses the setuid and setgid bits if the
 // original's owner does not exist on this machine. The copy belongs to root in the under store, so
 // it would otherwise be setuid root.
-func TestCopiesDropSetID(t *testing.T) {
+func TestCopiesDropSetID(t *testing.T) { testenv.Virtual(t, testCopiesDropSetID) }
+
+func testCopiesDropSetID(t *testing.T) {
 	testenv.NeedRoot(t)
 	s, at, dir := mountDirectory(t, nil)
 	check(t, os.Chmod(dir, 0o777))
@@ -571,6 +601,10 @@ func TestCopiesDropSetID(t *testing.T) {
 // TestRecreatedDirectoryIsListed checks listings after another program removes and recreates a
 // directory that holds an unpersisted file.
 func TestRecreatedDirectoryIsListed(t *testing.T) {
+	testenv.Virtual(t, testRecreatedDirectoryIsListed)
+}
+
+func testRecreatedDirectoryIsListed(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"d/old": "x"})
 	s.play(at, dir, []step{{line: "fs put -w MUST_CACHE - AT/d/ours", in: "x"}})
 	check(t, os.RemoveAll(dir+"/d"))
@@ -583,6 +617,10 @@ func TestRecreatedDirectoryIsListed(t *testing.T) {
 // that expose the same directory. The error must not be CrossMount (EXDEV), because mv(1) would
 // then fall back to copying and deleting, which would destroy the file.
 func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
+	testenv.Virtual(t, testRenameOntoItselfThroughAnotherMount)
+}
+
+func testRenameOntoItselfThroughAnotherMount(t *testing.T) {
 	s, at, dir := mountDirectory(t, map[string]string{"d/f": "x"})
 	s.ok("fs", "mount", at+"2", dir+"/d")
 	defer s.ok("fs", "unmount", at+"2")
@@ -592,7 +630,11 @@ func TestRenameOntoItselfThroughAnotherMount(t *testing.T) {
 // TestListFileThatBecameDirectory checks that the first listing after another program has replaced
 // a file with a directory shows the directory's entries.
 func TestListFileThatBecameDirectory(t *testing.T) {
-	s := ownCluster(t)
+	testenv.Virtual(t, testListFileThatBecameDirectory)
+}
+
+func testListFileThatBecameDirectory(t *testing.T) {
+	s := newShell(t)
 	dir := t.TempDir()
 	for _, sync := range []string{"0s", "1ns"} {
 		name := "k" + sync

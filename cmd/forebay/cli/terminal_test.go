@@ -15,13 +15,11 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// terminal is a pseudo-terminal that records what is written to Tty.
+// terminal is a pseudo-terminal that records what is written to Tty. Nothing reads it before Close,
+// because a waiting reader would stop virtual time. So a test may write only a few kilobytes.
 type terminal struct {
-	Tty   *os.File
-	mu    sync.Mutex
-	shown bytes.Buffer
-	ended chan struct{}
-	pty   *os.File
+	Tty *os.File
+	pty *os.File
 }
 
 // newTerminal opens an 80-column pseudo-terminal, or skips the test if that is not possible.
@@ -51,20 +49,7 @@ func newTerminal(t *testing.T) *terminal {
 		t.Fatal(err)
 	}
 
-	term := &terminal{Tty: tty, pty: pty, ended: make(chan struct{})}
-	go func() {
-		defer close(term.ended)
-		b := make([]byte, 4096)
-		for {
-			n, err := pty.Read(b)
-			term.mu.Lock()
-			term.shown.Write(b[:n])
-			term.mu.Unlock()
-			if err != nil { // EIO, once the other side is closed
-				return
-			}
-		}
-	}()
+	term := &terminal{Tty: tty, pty: pty}
 	t.Cleanup(func() { term.Close() })
 	return term
 }
@@ -72,17 +57,17 @@ func newTerminal(t *testing.T) *terminal {
 // Close closes the terminal and returns everything that was written to it.
 func (term *terminal) Close() string {
 	_ = term.Tty.Close()
-	<-term.ended
+	shown, _ := io.ReadAll(term.pty) // It ends with EIO.
 	_ = term.pty.Close()
-	term.mu.Lock()
-	defer term.mu.Unlock()
-	return term.shown.String()
+	return string(shown)
 }
 
 // TestProgressOnATerminal checks that a bar is drawn and then cleared on a terminal, that -q and
 // --json suppress it, and that it never appears on standard output.
-func TestProgressOnATerminal(t *testing.T) {
-	s, at := shared(t)
+func TestProgressOnATerminal(t *testing.T) { testenv.Virtual(t, testProgressOnATerminal) }
+
+func testProgressOnATerminal(t *testing.T) {
+	s, at := newShellWithDir(t)
 	dir := t.TempDir()
 	local(t, dir, map[string]string{"a": strings.Repeat("a", 3<<20), "b": strings.Repeat("b", 1<<20)})
 
@@ -123,8 +108,10 @@ func cutLast(s, sep string) (before, after string, found bool) {
 
 // TestErrorsOnATerminal checks that an error is printed once and on its own line, even after a
 // progress bar.
-func TestErrorsOnATerminal(t *testing.T) {
-	s, at := shared(t)
+func TestErrorsOnATerminal(t *testing.T) { testenv.Virtual(t, testErrorsOnATerminal) }
+
+func testErrorsOnATerminal(t *testing.T) {
+	s, at := newShellWithDir(t)
 	s.play(at, "", []step{{line: "fs put - AT/f", in: strings.Repeat("x", 1<<20)}})
 	term := newTerminal(t)
 	code := Main(t.Context(), []string{"fs", "get", at + "/f", at + "/none", t.TempDir()},

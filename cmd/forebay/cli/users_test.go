@@ -9,9 +9,11 @@ import (
 
 // TestPermissions runs each command as the owner, a group member and another user. A denied command
 // must exit with 5, name the path and change nothing.
-func TestPermissions(t *testing.T) {
+func TestPermissions(t *testing.T) { testenv.Virtual(t, testPermissions) }
+
+func testPermissions(t *testing.T) {
 	testenv.NeedRoot(t)
-	s, at := shared(t)
+	s, at := newShellWithDir(t)
 	tree := at + "/t"
 	s.ok("fs", "chmod", "755", at)
 

@@ -12,10 +12,13 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestDecommissionCommand checks the requests, the output and the waiting of "worker decommission".
-func TestDecommissionCommand(t *testing.T) {
+func TestDecommissionCommand(t *testing.T) { testenv.Virtual(t, testDecommissionCommand) }
+
+func testDecommissionCommand(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
 	one := func(w *pb.DecommissioningWorker) []*pb.DecommissioningWorker {
@@ -74,7 +77,9 @@ func TestDecommissionCommand(t *testing.T) {
 
 // TestDecommissionAtOneAddress checks that if two workers have used the same address, the address
 // refers to the newer one, even while the older one is still listed.
-func TestDecommissionAtOneAddress(t *testing.T) {
+func TestDecommissionAtOneAddress(t *testing.T) { testenv.Virtual(t, testDecommissionAtOneAddress) }
+
+func testDecommissionAtOneAddress(t *testing.T) {
 	f := &fakeJobs{}
 	environ := f.serve(t)
 	both := func(w *pb.DecommissioningWorker) []*pb.DecommissioningWorker {
@@ -124,8 +129,10 @@ func TestWorkerStates(t *testing.T) {
 }
 
 // TestWorkers decommissions a worker of a real cluster and returns it to service.
-func TestWorkers(t *testing.T) {
-	s, _ := shared(t)
+func TestWorkers(t *testing.T) { testenv.Virtual(t, testWorkers) }
+
+func testWorkers(t *testing.T) {
+	s, _ := newShellWithDir(t)
 	workers := s.array("worker", "ls")
 	if len(workers) == 0 || workers[0]["state"] != "live" || workers[0]["decommission"] != nil {
 		t.Fatalf("the workers are %v", workers)

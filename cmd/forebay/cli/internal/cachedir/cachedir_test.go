@@ -25,6 +25,16 @@ func claim(t *testing.T, root, store, point string, now time.Time) *Dir {
 	return d
 }
 
+// diskTime returns the time that a new file gets. The age of a cache counts from such a time.
+func diskTime(t *testing.T) time.Time {
+	t.Helper()
+	info, err := os.Stat(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return info.ModTime()
+}
+
 // end releases d as an unmount does.
 func end(t *testing.T, d *Dir, persisted bool) {
 	t.Helper()
@@ -39,7 +49,7 @@ func end(t *testing.T, d *Dir, persisted bool) {
 // that the mount point had, and that a resumed FUSE mount accepts only its own.
 func TestClaimFindsPendingFiles(t *testing.T) {
 	root := t.TempDir()
-	now := time.Now()
+	now := diskTime(t)
 	first, second := claim(t, root, "s3://b", "/a", now), claim(t, root, "s3://b", "/b", now)
 	if first.Path == second.Path {
 		t.Fatal("two FUSE mounts share a directory")
@@ -59,12 +69,12 @@ func TestClaimFindsPendingFiles(t *testing.T) {
 // TestDeletedCacheIsNotShared deletes the cache of a running FUSE mount. No other may get its path.
 func TestDeletedCacheIsNotShared(t *testing.T) {
 	root := t.TempDir()
-	running := claim(t, root, "s3://b", "/a", time.Now())
+	running := claim(t, root, "s3://b", "/a", diskTime(t))
 	if err := os.RemoveAll(running.Path); err != nil {
 		t.Fatal(err)
 	}
 
-	if d := claim(t, root, "s3://b", "/b", time.Now()); d.Path == running.Path {
+	if d := claim(t, root, "s3://b", "/b", diskTime(t)); d.Path == running.Path {
 		t.Error("two FUSE mounts share a directory")
 	}
 }
@@ -73,11 +83,11 @@ func TestDeletedCacheIsNotShared(t *testing.T) {
 // whose credentials the cache was filled.
 func TestRecordHasOneWriter(t *testing.T) {
 	root := t.TempDir()
-	running := claim(t, root, "s3://b", "/a", time.Now())
+	running := claim(t, root, "s3://b", "/a", diskTime(t))
 	if err := os.Remove(filepath.Join(running.Path, lockFile)); err != nil {
 		t.Fatal(err)
 	}
-	if d := claim(t, root, "s3://b", "/b", time.Now()); d.Path == running.Path {
+	if d := claim(t, root, "s3://b", "/b", diskTime(t)); d.Path == running.Path {
 		t.Error("without its lock file, a directory is shared")
 	}
 
@@ -101,7 +111,7 @@ func TestOtherDirectoriesAreKept(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		claim(t, root, "s3://b", "/a", time.Now().Add(2*maxIdle))
+		claim(t, root, "s3://b", "/a", diskTime(t).Add(2*maxIdle))
 		if _, err := os.Stat(file); err != nil {
 			t.Error(err)
 		}
@@ -111,7 +121,7 @@ func TestOtherDirectoriesAreKept(t *testing.T) {
 // TestIdleCachesAreRemoved checks that an idle cache is removed only if no data is lost with it.
 func TestIdleCachesAreRemoved(t *testing.T) {
 	root := t.TempDir()
-	now := time.Now()
+	now := diskTime(t)
 	dirs := map[string]*Dir{}
 	for _, name := range []string{"idle", "running", "pending", "unsent"} {
 		dirs[name] = claim(t, root, "s3://"+name, "/"+name, now)
@@ -144,7 +154,7 @@ func TestResizeLeavesRoomForOthers(t *testing.T) {
 	root := t.TempDir()
 	var capacities []int64
 	for _, store := range []string{"s3://a", "s3://b"} {
-		d := claim(t, root, store, "/"+store, time.Now())
+		d := claim(t, root, store, "/"+store, diskTime(t))
 		if err := d.Resize(0); err != nil {
 			t.Fatal(err)
 		}

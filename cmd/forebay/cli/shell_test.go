@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -14,9 +13,9 @@ import (
 
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // shell runs commands against an embedded cluster.
@@ -25,56 +24,29 @@ type shell struct {
 	environ []string
 }
 
-// newShell starts a private cluster of one master and two workers for the test.
+// newShell starts a cluster of one master and two workers for the test.
 func newShell(t *testing.T) *shell {
 	t.Helper()
-	s, stop := startShell(t, t.TempDir())
-	t.Cleanup(func() {
-		if err := stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	s, _ := startShell(t, t.TempDir())
 	return s
 }
 
-// startShell starts a cluster on free ports with its state in dir. The caller must stop it.
-func startShell(t *testing.T, dir string) (*shell, func() error) {
+// startShell is like newShell, but keeps the cluster's state in dir, and also returns the cluster.
+func startShell(t *testing.T, dir string) (*shell, *node.Cluster) {
 	t.Helper()
-	h := host.NewReal()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
+	c := nodetest.Start(t, node.UpConfig{Dir: dir, Masters: 1, Workers: 2, Capacity: "256MiB"})
+	return &shell{
+		t: t, environ: []string{"FOREBAY_MASTERS=" + strings.Join(c.Masters(), ","), "FOREBAY_CLIENT_USER=root"},
+	}, c
+}
 
-	var last error
-	for range 20 {
-		port, err := hosttest.FreePorts(clusterPorts)
-		if err != nil {
-			t.Fatal(err)
-		}
-
-		c, err := node.StartCluster(h, node.UpConfig{Dir: dir, Masters: 1, Workers: 2, Port: port, Capacity: "256MiB"})
-		if err != nil {
-			last = err // Another process took one of the ports; try others.
-			continue
-		}
-
-		stop := func() error {
-			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-			defer cancel()
-			return c.Stop(ctx)
-		}
-
-		if err := c.Ready(ctx); err != nil {
-			_ = stop()
-			t.Fatal(err)
-		}
-
-		return &shell{
-			t: t, environ: []string{"FOREBAY_MASTERS=" + strings.Join(c.Masters(), ","), "FOREBAY_CLIENT_USER=root"},
-		}, stop
-	}
-
-	t.Fatal(last)
-	return nil, nil
+// newShellWithDir is like newShell, but also creates a directory in the cluster.
+func newShellWithDir(t *testing.T) (s *shell, dir string) {
+	t.Helper()
+	s = newShell(t)
+	dir = "/" + strings.ReplaceAll(t.Name(), "/", "_")
+	s.ok("fs", "mkdir", dir)
+	return s, dir
 }
 
 // clusterPorts is the number of consecutive ports that an embedded cluster may use.
@@ -168,7 +140,9 @@ func sameTree(t *testing.T, a, b string) {
 }
 
 // TestTransfers checks that put, cp and get preserve a tree, and overwrite only with -f.
-func TestTransfers(t *testing.T) {
+func TestTransfers(t *testing.T) { testenv.Virtual(t, testTransfers) }
+
+func testTransfers(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
 	s.fails(exitWrongState, "fs", "put", dir, "/in")
@@ -198,7 +172,9 @@ func TestTransfers(t *testing.T) {
 }
 
 // TestReading checks the commands that print contents and metadata.
-func TestReading(t *testing.T) {
+func TestReading(t *testing.T) { testenv.Virtual(t, testReading) }
+
+func testReading(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
 	s.ok("fs", "put", "-r", dir, "/t")
@@ -243,7 +219,9 @@ func TestReading(t *testing.T) {
 }
 
 // TestChanging checks the commands that change names and attributes.
-func TestChanging(t *testing.T) {
+func TestChanging(t *testing.T) { testenv.Virtual(t, testChanging) }
+
+func testChanging(t *testing.T) {
 	s := newShell(t)
 	s.ok("fs", "mkdir", "-p", "/a/b")
 	s.fails(exitExists, "fs", "mkdir", "/a/b")
@@ -279,7 +257,9 @@ func TestChanging(t *testing.T) {
 }
 
 // TestCacheAndMounts checks mount, load, free and persist.
-func TestCacheAndMounts(t *testing.T) {
+func TestCacheAndMounts(t *testing.T) { testenv.Virtual(t, testCacheAndMounts) }
+
+func testCacheAndMounts(t *testing.T) {
 	s := newShell(t)
 	dir := localTree(t)
 	s.ok("fs", "mount", "--read-only", "/m", "file://"+dir)
@@ -302,7 +282,9 @@ func TestCacheAndMounts(t *testing.T) {
 }
 
 // TestAdmin checks the admin commands on a healthy cluster.
-func TestAdmin(t *testing.T) {
+func TestAdmin(t *testing.T) { testenv.Virtual(t, testAdmin) }
+
+func testAdmin(t *testing.T) {
 	s := newShell(t)
 	s.prints([]string{"leader, serving", "WORKER", "live"}, "admin", "report")
 	s.prints([]string{"no problems"}, "admin", "doctor")

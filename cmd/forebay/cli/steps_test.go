@@ -4,62 +4,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 )
-
-// sharedCluster is used by many tests, because starting a cluster takes half a second. Each test
-// works in its own directory.
-var sharedCluster struct {
-	once  sync.Once
-	shell *shell
-	stop  func()
-	tests atomic.Int64
-}
-
-// TestMain stops the shared cluster after the last test.
-func TestMain(m *testing.M) {
-	code := m.Run()
-	if sharedCluster.stop != nil {
-		sharedCluster.stop()
-	}
-	os.Exit(code)
-}
-
-// shared returns the shared cluster and a new directory in it.
-func shared(t *testing.T) (s *shell, dir string) {
-	t.Helper()
-	sharedCluster.once.Do(func() {
-		state, err := os.MkdirTemp("", "forebay-cli-test-")
-		if err != nil {
-			t.Fatal(err)
-		}
-		var stop func() error
-		sharedCluster.shell, stop = startShell(t, state)
-		sharedCluster.stop = func() {
-			_ = stop() // Other tests check shutdown.
-			_ = os.RemoveAll(state)
-		}
-	})
-
-	if sharedCluster.shell == nil {
-		t.Fatal("the shared cluster did not start")
-	}
-
-	s = &shell{t: t, environ: sharedCluster.shell.environ}
-	// The counter keeps the name unique when go test -count repeats a test.
-	dir = fmt.Sprintf("/%s-%d", strings.ReplaceAll(t.Name(), "/", "_"), sharedCluster.tests.Add(1))
-	s.ok("fs", "mkdir", dir)
-	return s, dir
-}
 
 // step is one command line and its expected result. In all strings, AT is replaced by the test's
 // directory in Forebay, and LOCAL by a local directory.
