@@ -19,14 +19,15 @@ import (
 	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestUnmounted calls the request handlers directly, in orders that a kernel produces rarely or
 // never.
 func TestUnmounted(t *testing.T) {
-	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *testFS){
 		"late status": testLateStatus, "late lookup": testLateLookup, "failed create": testFailedCreate,
 		"refused": testRefused, "full staging": testFullStaging,
@@ -39,8 +40,8 @@ func TestUnmounted(t *testing.T) {
 		"retried open": testRetriedOpen, "warm": testWarm, "cached name": testCachedName,
 		"raced write": testRacedWrite,
 	} {
-		t.Run(name, func(t *testing.T) {
-			f := unmounted(t, c)
+		testenv.RunVirtual(t, name, func(t *testing.T) {
+			f := unmounted(t, cluster(t))
 			test(t, f)
 			checkRecords(t, f.m)
 			f.checkIdle(t)
@@ -892,5 +893,100 @@ func testWarm(t *testing.T, f *testFS) {
 			t.Errorf("an open with flags %x may write, but got FOPEN_NOFLUSH", flags)
 		}
 		f.Release(nil, &fuse.ReleaseIn{Fh: out.Fh})
+	}
+}
+
+// expiredNames is a fake kernel that receives the names to expire.
+type expiredNames chan string
+
+func (expiredNames) InvalidateAttributes(uint64) {}
+
+func (e expiredNames) ExpireEntry(_ uint64, name string) {
+	select {
+	case e <- name:
+	default:
+	}
+}
+
+// TestNoLongTimeout checks that the kernel gets only the default, short cache timeout for files
+// whose attributes no cache lease protects: dirty files, hard-linked files, and all files of a
+// client without a metadata cache.
+func TestNoLongTimeout(t *testing.T) { testenv.Virtual(t, testNoLongTimeout) }
+
+func testNoLongTimeout(t *testing.T) {
+	all, masters := clusterOf(t, 1, 1)
+	f := unmounted(t, all[0])
+	root := fuse.InHeader{NodeId: rootNode}
+	kernel := make(expiredNames, 100)
+	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+
+	long := func(name string) bool {
+		entry, attributes := &fuse.EntryOut{}, &fuse.AttrOut{}
+		wantStatus(t, fuse.OK, f.Lookup(nil, &root, name, entry))
+		wantStatus(t, fuse.OK, f.getAttr(entry.NodeId, attributes))
+		return max(entry.EntryTimeout(), entry.AttrTimeout(), attributes.Timeout()) > f.TTL
+	}
+
+	f.create(t, "plain", 0)
+	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
+	wantStatus(t, fuse.OK,
+		f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
+	testenv.Until(t, "a file gets a lease", func() bool { return long("plain") })
+	if long("unsent") || long("linked") {
+		t.Error("a dirty or hard-linked file got a long timeout")
+	}
+
+	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
+	testenv.Until(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
+	uncached, err := hostclient.On(host.NewReal(), client.Config{
+		Masters: masters, Identity: dfs.Identity{User: "root"},
+	})
+	ok(t, err)
+	defer uncached.Close()
+
+	f = unmounted(t, uncached)
+	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+	if long("moved") {
+		t.Error("a client without a metadata cache gave a long timeout")
+	}
+}
+
+// TestMountOfAnOrdinaryUser checks a mount by a user other than root. The user can still write
+// through an open descriptor after chmod 0, but cannot access other users' private files.
+func TestMountOfAnOrdinaryUser(t *testing.T) { testenv.Virtual(t, testMountOfAnOrdinaryUser) }
+
+func testMountOfAnOrdinaryUser(t *testing.T) {
+	root := cluster(t)
+	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
+	ctx := t.Context()
+	ok(t, root.Mkdir(ctx, "/all", client.WithMode(0o777)), root.Mkdir(ctx, "/private", client.WithMode(0o700)),
+		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)),
+		root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
+	f := testFSOf(assemble(t, ann, Options{Root: "/all"}))
+	file := f.create(t, "f", syscall.O_RDWR)
+	ok(t, ann.SetAttr(ctx, "/all/f", client.Attributes{Mode: new(uint32(0))}))
+	wantStatus(t, fuse.OK, f.write(file.Fh, 0, "mine"), f.fsync(file.Fh))
+	f.checkCluster(t, "f", "mine")
+
+	own, err := root.Stat(ctx, "/all/f")
+	ok(t, err)
+	roots, err := root.Stat(ctx, "/all/roots")
+	ok(t, err)
+
+	_, search := f.c.Stat(ctx, "/private/f")
+	_, read := f.c.ReadFile(ctx, "/all/roots")
+	_, readOwn := ann.ReadFile(ctx, "/all/f")
+	for what, err := range map[string]error{
+		"a mount searches root's directory": search,
+		"a mount reads root's file":         read,
+		"a mount writes root's file":        f.c.WriteFile(ctx, "/all/roots", nil, client.WithIfVersion(roots.File())),
+		"a client reads despite the mode":   readOwn,
+		"a client writes despite the mode":  ann.WriteFile(ctx, "/all/f", nil, client.WithIfVersion(own.File())),
+		"a client sets root's time": ann.SetAttr(ctx, "/all/roots",
+			client.Attributes{ModTime: new(time.Now())}),
+	} {
+		if !dfs.IsKind(err, dfs.PermissionDenied) {
+			t.Errorf("%s: %v", what, err)
+		}
 	}
 }

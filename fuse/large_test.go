@@ -1,14 +1,13 @@
+//go:build e2e
+
 package fuse
 
 import (
-	"bytes"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -16,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
@@ -25,8 +23,6 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
-
-const mib = 1 << 20
 
 // bucketFixture is a cluster with a bucket at /s3 and a directory at /dir, and two FUSE mounts.
 type bucketFixture struct {
@@ -80,12 +76,6 @@ func (f *bucketFixture) checkObject(t *testing.T, key string, want []byte) {
 		t.Errorf("the object %s has %d bytes that differ from the %d written; found: %v",
 			key, len(got), len(want), found)
 	}
-}
-
-func randomBytes(seed byte, size int) []byte {
-	data := make([]byte, size)
-	_, _ = rand.NewChaCha8([32]byte{seed}).Read(data)
-	return data
 }
 
 func writeAt(t *testing.T, f *os.File, data []byte, offset int) {
@@ -425,22 +415,4 @@ func TestAppendsToLargeFileMerge(t *testing.T) {
 	writeString(t, one, "ours")
 	ok(t, one.Close())
 	f.checkObject(t, "log", []byte("theirs;ours"))
-}
-
-// TestGapsSurviveRestart checks that a restarted daemon knows which ranges its staging copy lacks.
-func TestGapsSurviveRestart(t *testing.T) {
-	f := unmounted(t, cluster(t))
-	want := randomBytes(7, 9*mib)
-	ok(t, f.c.WriteFile(t.Context(), "/large", want))
-	file := f.create(t, "large", syscall.O_RDWR)
-	wantStatus(t, fuse.OK, f.write(file.Fh, 10, "patch"), f.write(file.Fh, 11*mib, "end"))
-	copy(want[10:], "patch")
-	f = f.restarted(t, f.Recovery.Snapshot())
-	f.checkRead(t, file.Fh, string(want[:100]))
-	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
-	want = slices.Concat(want, make([]byte, 2*mib), []byte("end"))
-	if got, err := f.c.ReadFile(t.Context(), "/large"); !bytes.Equal(got, want) {
-		t.Errorf("the cluster has %d wrong bytes: %v", len(got), err)
-	}
-	f.checkIdle(t)
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fuse
 
 import (
@@ -9,13 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -174,57 +173,4 @@ func TestPartitioned(t *testing.T) {
 	heal()
 	m.waitUntil("f", func(info os.FileInfo) bool { return info.Size() == 6 })
 	checkContent(t, m.at("f"), "longer")
-}
-
-// TestNoLongTimeout checks that the kernel gets only the default, short cache timeout for files
-// whose attributes no cache lease protects: dirty files, hard-linked files, and all files of a
-// client without a metadata cache.
-func TestNoLongTimeout(t *testing.T) {
-	all, masters := clusterOf(t, 1, 1)
-	f := unmounted(t, all[0])
-	root := fuse.InHeader{NodeId: rootNode}
-	kernel := make(expiredNames, 100)
-	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
-
-	long := func(name string) bool {
-		entry, attributes := &fuse.EntryOut{}, &fuse.AttrOut{}
-		wantStatus(t, fuse.OK, f.Lookup(nil, &root, name, entry))
-		wantStatus(t, fuse.OK, f.getAttr(entry.NodeId, attributes))
-		return max(entry.EntryTimeout(), entry.AttrTimeout(), attributes.Timeout()) > f.TTL
-	}
-
-	f.create(t, "plain", 0)
-	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
-	wantStatus(t, fuse.OK,
-		f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
-	testenv.Until(t, "a file gets a lease", func() bool { return long("plain") })
-	if long("unsent") || long("linked") {
-		t.Error("a dirty or hard-linked file got a long timeout")
-	}
-
-	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))
-	testenv.Until(t, "the new name is expired", func() bool { return len(kernel) > 0 && <-kernel == "moved" })
-	uncached, err := hostclient.On(host.NewReal(), client.Config{
-		Masters: masters, Identity: dfs.Identity{User: "root"},
-	})
-	ok(t, err)
-	defer uncached.Close()
-
-	f = unmounted(t, uncached)
-	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
-	if long("moved") {
-		t.Error("a client without a metadata cache gave a long timeout")
-	}
-}
-
-// expiredNames is a fake kernel that receives the names to expire.
-type expiredNames chan string
-
-func (expiredNames) InvalidateAttributes(uint64) {}
-
-func (e expiredNames) ExpireEntry(_ uint64, name string) {
-	select {
-	case e <- name:
-	default:
-	}
 }

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fuse
 
 import (
@@ -10,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/identity"
@@ -66,44 +67,6 @@ func TestPermissionsFollowPOSIX(t *testing.T) {
 	} {
 		if got, err := runUnprivileged(t, point, line); err == nil {
 			t.Errorf("%s is allowed: %q", line, got)
-		}
-	}
-}
-
-// TestMountOfAnOrdinaryUser checks a mount by a user other than root. The user can still write
-// through an open descriptor after chmod 0, but cannot access other users' private files.
-func TestMountOfAnOrdinaryUser(t *testing.T) {
-	root := cluster(t)
-	ann := root.As(dfs.Identity{User: "ann", Groups: []string{"ann"}})
-	ctx := t.Context()
-	ok(t, root.Mkdir(ctx, "/all", client.WithMode(0o777)), root.Mkdir(ctx, "/private", client.WithMode(0o700)),
-		root.WriteFile(ctx, "/private/f", []byte("x"), client.WithMode(0o666)),
-		root.WriteFile(ctx, "/all/roots", []byte("x"), client.WithMode(0o600)))
-	f := testFSOf(assemble(t, ann, Options{Root: "/all"}))
-	file := f.create(t, "f", syscall.O_RDWR)
-	ok(t, ann.SetAttr(ctx, "/all/f", client.Attributes{Mode: new(uint32(0))}))
-	wantStatus(t, fuse.OK, f.write(file.Fh, 0, "mine"), f.fsync(file.Fh))
-	f.checkCluster(t, "f", "mine")
-
-	own, err := root.Stat(ctx, "/all/f")
-	ok(t, err)
-	roots, err := root.Stat(ctx, "/all/roots")
-	ok(t, err)
-
-	_, search := f.c.Stat(ctx, "/private/f")
-	_, read := f.c.ReadFile(ctx, "/all/roots")
-	_, readOwn := ann.ReadFile(ctx, "/all/f")
-	for what, err := range map[string]error{
-		"a mount searches root's directory": search,
-		"a mount reads root's file":         read,
-		"a mount writes root's file":        f.c.WriteFile(ctx, "/all/roots", nil, client.WithIfVersion(roots.File())),
-		"a client reads despite the mode":   readOwn,
-		"a client writes despite the mode":  ann.WriteFile(ctx, "/all/f", nil, client.WithIfVersion(own.File())),
-		"a client sets root's time": ann.SetAttr(ctx, "/all/roots",
-			client.Attributes{ModTime: new(time.Now())}),
-	} {
-		if !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("%s: %v", what, err)
 		}
 	}
 }

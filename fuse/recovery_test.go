@@ -1,12 +1,15 @@
 package fuse
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -16,18 +19,18 @@ import (
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestRestored simulates daemon crashes at exact points that killing a process would rarely hit.
 // Each case begins with an open file f that holds the unflushed text "unsent".
 func TestRestored(t *testing.T) {
-	c := cluster(t)
 	for name, test := range map[string]func(*testing.T, *testFS, *fuse.CreateOut){
 		"numbers": numbersAreNew, "released": diedInRelease, "copy gone": copyIsGone, "copy used again": copyIsAnothers,
 		"appended once": diedAfterFlush, "forgotten": nothingStays, "no directory": directoryIsForgotten,
 	} {
-		t.Run(name, func(t *testing.T) {
-			f := isolated(t, c)
+		testenv.RunVirtual(t, name, func(t *testing.T) {
+			f := isolated(t, cluster(t))
 			file := f.create(t, "f", syscall.O_RDWR)
 			wantStatus(t, fuse.OK, f.write(file.Fh, 0, "unsent"))
 			test(t, f, file)
@@ -151,7 +154,9 @@ func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
 
 // TestRestartKeepsCluster checks that a restarted daemon accepts only the cluster ID that the
 // previous daemon recorded, and refuses to resume the mount against a different cluster.
-func TestRestartKeepsCluster(t *testing.T) {
+func TestRestartKeepsCluster(t *testing.T) { testenv.Virtual(t, testRestartKeepsCluster) }
+
+func testRestartKeepsCluster(t *testing.T) {
 	c := cluster(t)
 	f := isolated(t, c)
 	fresh, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
@@ -173,4 +178,50 @@ func TestRestartKeepsCluster(t *testing.T) {
 	if _, err := newMounted(c, o).state.Recover(); !errors.Is(err, recovery.ErrInvalid) {
 		t.Errorf("resuming another cluster's mount: %v", err)
 	}
+}
+
+// TestGapsSurviveRestart checks that a restarted daemon knows which ranges its staging copy lacks.
+func TestGapsSurviveRestart(t *testing.T) { testenv.Virtual(t, testGapsSurviveRestart) }
+
+func testGapsSurviveRestart(t *testing.T) {
+	f := unmounted(t, cluster(t))
+	want := randomBytes(7, 9*mib)
+	ok(t, f.c.WriteFile(t.Context(), "/large", want))
+	file := f.create(t, "large", syscall.O_RDWR)
+	wantStatus(t, fuse.OK, f.write(file.Fh, 10, "patch"), f.write(file.Fh, 11*mib, "end"))
+	copy(want[10:], "patch")
+	f = f.restarted(t, f.Recovery.Snapshot())
+	f.checkRead(t, file.Fh, string(want[:100]))
+	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
+	want = slices.Concat(want, make([]byte, 2*mib), []byte("end"))
+	if got, err := f.c.ReadFile(t.Context(), "/large"); !bytes.Equal(got, want) {
+		t.Errorf("the cluster has %d wrong bytes: %v", len(got), err)
+	}
+	f.checkIdle(t)
+}
+
+// Lookups never expire, and a locked file outlasts a crash of the daemon.
+func TestSnapshotAfterRestart(t *testing.T) { testenv.Virtual(t, testSnapshotAfterRestart) }
+
+func testSnapshotAfterRestart(t *testing.T) {
+	c, _ := snapshotCluster(t)
+	f := testFSOf(assemble(t, c, Options{Root: snapshotV1 + "/dir"}))
+	wantStatus(t, fuse.OK, f.getAttr(rootNode, &fuse.AttrOut{}))
+
+	var entry fuse.EntryOut
+	for _, name := range []string{"missing", "a"} {
+		wantStatus(t, fuse.OK, f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, name, &entry))
+		if entry.EntryTimeout() < 365*24*time.Hour {
+			t.Errorf("%s expires after %v", name, entry.EntryTimeout())
+		}
+	}
+
+	f = f.restarted(t, f.m.state.Snapshot())
+	opened, status := f.openNode(entry.NodeId)
+	wantStatus(t, fuse.OK, status, f.SetLk(nil, &fuse.LkIn{Fh: opened.Fh, Lk: fuse.FileLock{Typ: syscall.F_RDLCK}}))
+
+	f = f.restarted(t, f.m.state.Snapshot())
+	f.checkRead(t, opened.Fh, "old")
+	write := &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: entry.NodeId}, Flags: syscall.O_RDWR}
+	wantStatus(t, fuse.EROFS, f.Open(nil, write, opened))
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // resendFixture is a mount with four files: f, which is open for appending and has "ab" unflushed;
@@ -118,11 +119,10 @@ var resendable = map[string]struct {
 // exactly once. The crash comes before the request is executed, before its recovery records are
 // saved, or before the reply is sent.
 func TestResent(t *testing.T) {
-	c := cluster(t)
 	for name, request := range resendable {
 		for _, death := range []string{"received", "executed", "saved"} {
-			t.Run(name+" "+death, func(t *testing.T) {
-				s := newResendFixture(t, c)
+			testenv.RunVirtual(t, name+" "+death, func(t *testing.T) {
+				s := newResendFixture(t, cluster(t))
 				memory := s.Recovery.Snapshot()
 				if death != "received" {
 					wantStatus(t, fuse.OK, request.do(s))
@@ -145,7 +145,9 @@ func TestResent(t *testing.T) {
 // TestResentWithOtherClients checks requests that are resent after a crash, when another client has
 // created a file of the same name meanwhile. A resent unlink must not remove that file, and a
 // resent create must return EEXIST.
-func TestResentWithOtherClients(t *testing.T) {
+func TestResentWithOtherClients(t *testing.T) { testenv.Virtual(t, testResentWithOtherClients) }
+
+func testResentWithOtherClients(t *testing.T) {
 	s := newResendFixture(t, cluster(t))
 	memory := s.Recovery.Snapshot()
 	wantStatus(t, fuse.OK, s.Unlink(nil, &s.in, "g"))

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fuse
 
 import (
@@ -10,33 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
-	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/testenv"
 )
-
-const snapshotV1 = "/set/.snapshot/v1"
-
-// snapshotCluster returns a cluster that has snapshotV1, and its store's directory.
-func snapshotCluster(t *testing.T) (c *client.Client, under string) {
-	c, under = nodetest.Embedded(t)
-	ok(t, os.MkdirAll(under+"/set/dir", 0o755), os.Symlink("dir/a", under+"/set/link"))
-	writeFile(t, under+"/set/dir/a", "old")
-	writeFile(t, under+"/set/empty", "")
-	createSnapshot(t, c, "/set", "v1", admin.SnapshotOptions{Mode: new(uint32(0o444))})
-	return c, under
-}
-
-func createSnapshot(t *testing.T, c *client.Client, dir dfs.Path, name string, o admin.SnapshotOptions) {
-	t.Helper()
-	_, err := admin.For(c).CreateSnapshot(t.Context(), dir, name, o)
-	ok(t, err)
-}
 
 func errorOf[T any](_ T, err error) error { return err }
 
@@ -160,30 +140,6 @@ func TestSnapshotObjectIsRestored(t *testing.T) {
 			return errorOf(f.ReadAt(p, 0)) == nil && string(p) == "old"
 		})
 	}
-}
-
-// Lookups never expire, and a locked file outlasts a crash of the daemon.
-func TestSnapshotAfterRestart(t *testing.T) {
-	c, _ := snapshotCluster(t)
-	f := testFSOf(assemble(t, c, Options{Root: snapshotV1 + "/dir"}))
-	wantStatus(t, fuse.OK, f.getAttr(rootNode, &fuse.AttrOut{}))
-
-	var entry fuse.EntryOut
-	for _, name := range []string{"missing", "a"} {
-		wantStatus(t, fuse.OK, f.Lookup(nil, &fuse.InHeader{NodeId: rootNode}, name, &entry))
-		if entry.EntryTimeout() < 365*24*time.Hour {
-			t.Errorf("%s expires after %v", name, entry.EntryTimeout())
-		}
-	}
-
-	f = f.restarted(t, f.m.state.Snapshot())
-	opened, status := f.openNode(entry.NodeId)
-	wantStatus(t, fuse.OK, status, f.SetLk(nil, &fuse.LkIn{Fh: opened.Fh, Lk: fuse.FileLock{Typ: syscall.F_RDLCK}}))
-
-	f = f.restarted(t, f.m.state.Snapshot())
-	f.checkRead(t, opened.Fh, "old")
-	write := &fuse.OpenIn{InHeader: fuse.InHeader{NodeId: entry.NodeId}, Flags: syscall.O_RDWR}
-	wantStatus(t, fuse.EROFS, f.Open(nil, write, opened))
 }
 
 // The live file and the snapshot's share a cache file, which either may have as its backing file.

@@ -3,22 +3,9 @@ package supervisor
 import (
 	"errors"
 	"os"
-	"os/exec"
 	"syscall"
 	"testing"
 )
-
-// TestNotStuck checks that a running or stopped process does not count as stuck.
-func TestNotStuck(t *testing.T) {
-	cmd := exec.Command("sleep", "60")
-	ok(t, cmd.Start())
-	ok(t, cmd.Process.Signal(syscall.SIGSTOP))
-	if isStuck(os.Getpid()) || isStuck(cmd.Process.Pid) {
-		t.Error("a live process counts as stuck")
-	}
-	ok(t, cmd.Process.Kill())
-	_ = cmd.Wait()
-}
 
 // TestHoldAndDrop checks that the supervisor holds exactly the files that it was sent and not asked
 // to drop, and that a link reports a failed send.

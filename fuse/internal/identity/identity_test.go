@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeUsers is a user database that counts lookups.
@@ -121,7 +122,9 @@ func TestIDsMemory(t *testing.T) {
 
 // TestGroups checks that supplementary groups are cached for groupsTTL, that the cache is bounded,
 // and that a missing process has none.
-func TestGroups(t *testing.T) {
+func TestGroups(t *testing.T) { testenv.Virtual(t, testGroups) }
+
+func testGroups(t *testing.T) {
 	var g groupCache
 	mine, err := os.Getgroups()
 	ok(t, err)
@@ -170,7 +173,9 @@ func TestOnlyClearsSetID(t *testing.T) {
 }
 
 // TestClientCache checks that each user gets one client and that the cache is bounded.
-func TestClientCache(t *testing.T) {
+func TestClientCache(t *testing.T) { testenv.Virtual(t, testClientCache) }
+
+func testClientCache(t *testing.T) {
 	c, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	ok(t, err)
 	defer c.Close()
@@ -221,7 +226,9 @@ func ok(t *testing.T, errs ...error) {
 }
 
 // TestUnknownRemovals checks that groups grant nothing until the removals have been loaded.
-func TestUnknownRemovals(t *testing.T) {
+func TestUnknownRemovals(t *testing.T) { testenv.Virtual(t, testUnknownRemovals) }
+
+func testUnknownRemovals(t *testing.T) {
 	base, err := hostclient.On(host.NewReal(), client.Config{Masters: []string{"127.0.0.1:1"}})
 	ok(t, err)
 	defer base.Close()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fakeNamespace maps paths to inodes, like the cluster.
@@ -147,7 +148,9 @@ func (k *fakeKernel) find(n *Node) dfs.Path {
 // TestOpenFilesAreFound checks that the table finds a path for an open file as long as the file has
 // any hard link. When a second mount changes names too, the table may fail to find the file, but
 // must never return another file's path.
-func TestOpenFilesAreFound(t *testing.T) {
+func TestOpenFilesAreFound(t *testing.T) { testenv.Virtual(t, testOpenFilesAreFound) }
+
+func testOpenFilesAreFound(t *testing.T) {
 	found := 0 // over all seeds, because the order of map iteration varies the count of each
 	for seed := range uint64(200) {
 		c := &fakeNamespace{t: t, rnd: rand.New(rand.NewPCG(seed, 5)), files: map[dfs.Path]dfs.InodeID{}, last: 100}

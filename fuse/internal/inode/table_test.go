@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint64, listed, hardLinked bool) *Node {
@@ -21,7 +22,9 @@ func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint
 }
 
 // TestTableMatchesModel checks the table's paths against a map after each random operation.
-func TestTableMatchesModel(t *testing.T) {
+func TestTableMatchesModel(t *testing.T) { testenv.Virtual(t, testTableMatchesModel) }
+
+func testTableMatchesModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 7))
 		tr := NewTable(host.NewReal(), "/data", nil, nil)
@@ -122,7 +125,7 @@ func TestLateResponses(t *testing.T) {
 			t.Unlink(Dentry{RootID, "g"}, "")
 		}, old, true, true},
 	} {
-		t.Run(name, func(t *testing.T) {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
 			enter(tr, RootID, "f", old, tr.Generation(), false, false)
 			generation := tr.Generation()
@@ -140,7 +143,9 @@ func TestLateResponses(t *testing.T) {
 }
 
 // TestInvalidOperations checks that operations on unknown nodes and names change nothing.
-func TestInvalidOperations(t *testing.T) {
+func TestInvalidOperations(t *testing.T) { testenv.Virtual(t, testInvalidOperations) }
+
+func testInvalidOperations(t *testing.T) {
 	tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
 	dir := enter(tr, RootID, "d", 5, 0, false, false)
 	file := enter(tr, dir.ID, "f", 6, tr.Generation(), false, false)
@@ -181,7 +186,9 @@ func TestInvalidOperations(t *testing.T) {
 }
 
 // TestSaveDoesNotAllocate checks that saving a node does not allocate.
-func TestSaveDoesNotAllocate(t *testing.T) {
+func TestSaveDoesNotAllocate(t *testing.T) { testenv.Virtual(t, testSaveDoesNotAllocate) }
+
+func testSaveDoesNotAllocate(t *testing.T) {
 	table := NewTable(host.NewReal(), dfs.Root, recovery.New(make([]byte, 1<<20)), nil)
 	lookup := func() { enter(table, RootID, "name", 7, 0, false, false) }
 	lookup()
@@ -191,7 +198,9 @@ func TestSaveDoesNotAllocate(t *testing.T) {
 }
 
 // TestTimes checks how local timestamps combine with the cluster's.
-func TestTimes(t *testing.T) {
+func TestTimes(t *testing.T) { testenv.Virtual(t, testTimes) }
+
+func testTimes(t *testing.T) {
 	table := NewTable(host.NewReal(), "/", nil, nil)
 	n := &Node{}
 	content := time.Unix(1_000, 0)
@@ -234,7 +243,9 @@ func FuzzRecord(f *testing.F) {
 
 // TestSupersededNodesAreFreed checks that an old node, such as that of a descriptor that stays
 // open, keeps only the newest node of its file in the table.
-func TestSupersededNodesAreFreed(t *testing.T) {
+func TestSupersededNodesAreFreed(t *testing.T) { testenv.Virtual(t, testSupersededNodesAreFreed) }
+
+func testSupersededNodesAreFreed(t *testing.T) {
 	table := NewTable(host.NewReal(), "/", nil, nil)
 	entry := Entry{Dentry: Dentry{RootID, "f"}, Inode: 7}
 	held := table.Enter(entry)

@@ -7,11 +7,14 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestTrackerIsBounded checks that the tracked paths and the queues are bounded, and that no
 // invalidation is lost at the bound.
-func TestTrackerIsBounded(t *testing.T) {
+func TestTrackerIsBounded(t *testing.T) { testenv.Virtual(t, testTrackerIsBounded) }
+
+func testTrackerIsBounded(t *testing.T) {
 	tr := NewTracker(nil)
 	now := time.Now()
 	fill := func() (tracked int) {
@@ -43,7 +46,9 @@ func TestTrackerIsBounded(t *testing.T) {
 }
 
 // TestInvalidationIsRepeated checks that each invalidation is sent twice.
-func TestInvalidationIsRepeated(t *testing.T) {
+func TestInvalidationIsRepeated(t *testing.T) { testenv.Virtual(t, testInvalidationIsRepeated) }
+
+func testInvalidationIsRepeated(t *testing.T) {
 	d, sent := &queue{wake: make(chan struct{}, 1)}, make(chan uint64, 2)
 	go d.run(t.Context().Done(), func(id uint64, _ inode.Dentry) { sent <- id })
 	d.add(7, inode.Dentry{})

@@ -12,11 +12,14 @@ import (
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestChangesReplay checks that merging random changes into a newer version gives the same result
 // as making them on that version.
-func TestChangesReplay(t *testing.T) {
+func TestChangesReplay(t *testing.T) { testenv.Virtual(t, testChangesReplay) }
+
+func testChangesReplay(t *testing.T) {
 	dir := staging.New(host.NewReal(), t.TempDir(), 1<<20, nil)
 	defer dir.Close()
 

@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestErrnos checks the errno of each kind of error, and that only unexpected errors are logged.
@@ -45,7 +46,9 @@ func TestErrnos(t *testing.T) {
 }
 
 // TestFill checks the mode, link count, size and block count that the kernel gets.
-func TestFill(t *testing.T) {
+func TestFill(t *testing.T) { testenv.Virtual(t, testFill) }
+
+func testFill(t *testing.T) {
 	f := &FS{Callers: identity.NewCallers(nil, false), Inodes: inode.NewTable(host.NewReal(), "/", nil, nil)}
 	at := time.Unix(1700000000, 123456789)
 	for name, c := range map[string]struct {

@@ -8,11 +8,14 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCopyLikeASlice checks a copy's content and space after each of many random changes, also
 // beyond the bound on its gaps.
-func TestCopyLikeASlice(t *testing.T) {
+func TestCopyLikeASlice(t *testing.T) { testenv.Virtual(t, testCopyLikeASlice) }
+
+func testCopyLikeASlice(t *testing.T) {
 	dir := New(host.NewReal(), t.TempDir(), 1<<30, nil)
 	defer dir.Close()
 

@@ -18,7 +18,9 @@ import (
 
 // TestStagingBound checks that concurrent reservations never exceed the limit, and that oversized
 // ones do not make others fail.
-func TestStagingBound(t *testing.T) {
+func TestStagingBound(t *testing.T) { testenv.Virtual(t, testStagingBound) }
+
+func testStagingBound(t *testing.T) {
 	const limit, each, workers = 1000, 100, 10
 	s := New(host.NewReal(), t.TempDir(), limit, nil)
 	var wg sync.WaitGroup
@@ -47,7 +49,9 @@ func TestStagingBound(t *testing.T) {
 }
 
 // TestStagingEdges checks reservations at the limit, overflow and shrinking.
-func TestStagingEdges(t *testing.T) {
+func TestStagingEdges(t *testing.T) { testenv.Virtual(t, testStagingEdges) }
+
+func testStagingEdges(t *testing.T) {
 	s := New(host.NewReal(), "", 100, nil)
 	for _, c := range []struct {
 		from, to int64
@@ -65,7 +69,9 @@ func TestStagingEdges(t *testing.T) {
 }
 
 // TestPreserve checks that each preserved copy gets a distinct, recognizable name.
-func TestPreserve(t *testing.T) {
+func TestPreserve(t *testing.T) { testenv.Virtual(t, testPreserve) }
+
+func testPreserve(t *testing.T) {
 	s := New(host.NewReal(), t.TempDir(), 0, nil)
 	for _, name := range []string{"report.csv", "report.csv", strings.Repeat("ü", dfs.MaxNameBytes/2), "a*b", "*"} {
 		file, err := s.create()
@@ -97,7 +103,9 @@ func TestPreserve(t *testing.T) {
 
 // TestPreserveFails checks that a copy that cannot be renamed stays in place, and that its path is
 // returned.
-func TestPreserveFails(t *testing.T) {
+func TestPreserveFails(t *testing.T) { testenv.Virtual(t, testPreserveFails) }
+
+func testPreserveFails(t *testing.T) {
 	s := New(host.NewReal(), t.TempDir(), 0, nil)
 	file, err := s.create()
 	if err != nil {
@@ -112,7 +120,9 @@ func TestPreserveFails(t *testing.T) {
 }
 
 // TestPreserveDeleted checks that a copy whose file was deleted is saved from its descriptor.
-func TestPreserveDeleted(t *testing.T) {
+func TestPreserveDeleted(t *testing.T) { testenv.Virtual(t, testPreserveDeleted) }
+
+func testPreserveDeleted(t *testing.T) {
 	s := New(host.NewReal(), t.TempDir(), 1<<20, nil)
 	c, err := s.NewCopy(8)
 	if err != nil {
@@ -134,7 +144,9 @@ func TestPreserveDeleted(t *testing.T) {
 
 // TestDeletedDirectory checks that the directory is recreated, but not its parent, and that one
 // which other users can change is refused.
-func TestDeletedDirectory(t *testing.T) {
+func TestDeletedDirectory(t *testing.T) { testenv.Virtual(t, testDeletedDirectory) }
+
+func testDeletedDirectory(t *testing.T) {
 	parent := t.TempDir()
 	s := New(host.NewReal(), filepath.Join(parent, "staging"), 0, nil)
 	file, err := s.create()
@@ -157,7 +169,9 @@ func TestDeletedDirectory(t *testing.T) {
 
 // TestUnsentBytes checks that preserved copies and the files of a dead daemon use staging space
 // until they are removed, and that holes and the files of a running daemon do not.
-func TestUnsentBytes(t *testing.T) {
+func TestUnsentBytes(t *testing.T) { testenv.Virtual(t, testUnsentBytes) }
+
+func testUnsentBytes(t *testing.T) {
 	const each, limit = 1 << 20, 4 << 20
 	must := func(err error) {
 		t.Helper()
@@ -200,7 +214,9 @@ func TestUnsentBytes(t *testing.T) {
 }
 
 // TestUnsentCount checks that the number of unsent files is bounded even if they are empty.
-func TestUnsentCount(t *testing.T) {
+func TestUnsentCount(t *testing.T) { testenv.Virtual(t, testUnsentCount) }
+
+func testUnsentCount(t *testing.T) {
 	dir := t.TempDir()
 	for i := range maxUnsentFiles {
 		if err := os.WriteFile(fmt.Sprintf("%s/unsent-%d", dir, i), nil, 0o600); err != nil {
