@@ -4,6 +4,9 @@ package linearizability
 
 import (
 	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,5 +34,30 @@ func TestShortRun(t *testing.T) {
 	if r.Verdict != checker.Linearizable || r.Trees.OK == 0 || r.Keys.OK == 0 || r.CLI.All == r.CLI.Unknown ||
 		len(h.Faults) == 0 {
 		t.Errorf("%+v", r)
+	}
+}
+
+// TestDeadMasters checks that a run whose masters exit fails with the seed and the log directory,
+// and still writes a valid history.
+func TestDeadMasters(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("TMPDIR", dir)
+	binary := filepath.Join(dir, "forebay")
+	if err := os.WriteFile(binary, []byte("#!/bin/sh\necho 'fake disk error' >&2\nexit 3\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+
+	var file bytes.Buffer
+	err := Run(t.Context(),
+		Config{Binary: binary, Masters: 1, Groups: 1, Clients: 1, Duration: 2 * time.Second, Seed: 77}, &file)
+	if err == nil || !strings.Contains(err.Error(), "seed 77") || !strings.Contains(err.Error(), dir) {
+		t.Errorf("%v", err)
+	}
+
+	if h, err := history.Read(&file); err != nil || h.Seed != 77 || len(h.Ops) != 0 {
+		t.Errorf("history: %+v, %v", h, err)
+	}
+	if left, _ := filepath.Glob(filepath.Join(dir, "forebay-check-*")); len(left) != 1 {
+		t.Errorf("log directories = %v, want one", left)
 	}
 }

@@ -34,10 +34,12 @@ func clientsOf(masters []string, made *atomic.Int64) func(int, time.Duration) (*
 	}
 }
 
-// clock returns a Config.Now function.
+// clock returns a Config.Now function. Its readings always differ, because operations take no
+// virtual time, and the checker would otherwise take them all for concurrent.
 func clock() func() int64 {
 	start := time.Now()
-	return func() int64 { return int64(time.Since(start)) }
+	var readings atomic.Int64
+	return func() int64 { return int64(time.Since(start)) + readings.Add(1) }
 }
 
 // read closes w and parses what it wrote.
@@ -84,7 +86,9 @@ func (r *tally) distinct(match func(*history.Op) bool, key func(*history.Op) any
 // TestLoad checks that all clients work, perform every kind of operation and produce a linearizable
 // history. It also checks that after the cluster stops they record unknown outcomes, reconnect and
 // exit.
-func TestLoad(t *testing.T) {
+func TestLoad(t *testing.T) { testenv.Virtual(t, testLoad) }
+
+func testLoad(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
@@ -151,7 +155,9 @@ func TestLoad(t *testing.T) {
 // TestSubjectLimits checks that a group of clients moves to a new directory when it reaches the
 // limit on operations, unknown outcomes or age. The group must never use a directory whose creation
 // failed.
-func TestSubjectLimits(t *testing.T) {
+func TestSubjectLimits(t *testing.T) { testenv.Virtual(t, testSubjectLimits) }
+
+func testSubjectLimits(t *testing.T) {
 	cluster, _ := nodetest.Cluster(t)
 	var made atomic.Int64
 	c, err := clientsOf(cluster.Masters(), &made)(0, masterTimeout)
@@ -197,7 +203,9 @@ func TestSubjectLimits(t *testing.T) {
 }
 
 // TestConnectError checks that Run fails if a client cannot be created.
-func TestConnectError(t *testing.T) {
+func TestConnectError(t *testing.T) { testenv.Virtual(t, testConnectError) }
+
+func testConnectError(t *testing.T) {
 	broken := errors.New("no descriptors")
 	var made atomic.Int64
 	connect := clientsOf([]string{"127.0.0.1:1"}, &made)
@@ -216,7 +224,9 @@ func TestConnectError(t *testing.T) {
 
 // TestBehaviors checks, for each kind of client, the deadlines, the share of reads, and whether it
 // reconnects after a timeout.
-func TestBehaviors(t *testing.T) {
+func TestBehaviors(t *testing.T) { testenv.Virtual(t, testBehaviors) }
+
+func testBehaviors(t *testing.T) {
 	for _, tt := range []struct {
 		behavior      behavior
 		limit         time.Duration // deadline of most operations

@@ -10,11 +10,15 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestCutsPreserveData checks that all bytes arrive exactly once and in order while links are
 // repeatedly cut, delayed and healed.
-func TestCutsPreserveData(t *testing.T) {
+func TestCutsPreserveData(t *testing.T) { testenv.Virtual(t, testCutsPreserveData) }
+
+func testCutsPreserveData(t *testing.T) {
 	n, c, _ := echo(t)
 	const total = 4 << 20
 	rnd := rand.New(rand.NewPCG(1, 4))
@@ -66,7 +70,9 @@ func TestCutsPreserveData(t *testing.T) {
 }
 
 // TestCloseWhileCut checks that Close does not block on a cut link.
-func TestCloseWhileCut(t *testing.T) {
+func TestCloseWhileCut(t *testing.T) { testenv.Virtual(t, testCloseWhileCut) }
+
+func testCloseWhileCut(t *testing.T) {
 	n, c, _ := echo(t)
 	n.Cut("a", "b")
 	if _, err := c.Write([]byte("held for ever\n")); err != nil {

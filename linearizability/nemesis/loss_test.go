@@ -7,11 +7,15 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestApplyLoss checks that data is lost at the configured rate, in a pattern that depends on the
 // seed. Lost data must either arrive late, or arrive truncated and break its connection.
-func TestApplyLoss(t *testing.T) {
+func TestApplyLoss(t *testing.T) { testenv.Virtual(t, testApplyLoss) }
+
+func testApplyLoss(t *testing.T) {
 	lost := func(seed uint64) (which []int) {
 		n := NewNetwork(nil)
 		n.Lose(0.1, seed)
@@ -42,7 +46,9 @@ func TestApplyLoss(t *testing.T) {
 
 // TestLossLeavesNoGap checks that a connection is closed if it loses bytes, and that a healed
 // network loses none.
-func TestLossLeavesNoGap(t *testing.T) {
+func TestLossLeavesNoGap(t *testing.T) { testenv.Virtual(t, testLossLeavesNoGap) }
+
+func testLossLeavesNoGap(t *testing.T) {
 	n, c, r := echo(t)
 	n.Lose(1, 1)
 	n.Heal()

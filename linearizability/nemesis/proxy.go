@@ -1,11 +1,14 @@
 package nemesis
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
 	"sync"
 	"time"
+
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // Network runs a loopback proxy in front of each master's Raft port, so that all traffic between
@@ -43,7 +46,7 @@ func NewNetwork(identify func(from *net.TCPAddr) string) *Network {
 
 // Front starts a proxy for a master's journal address and returns the proxy's address.
 func (n *Network) Front(master, journal string) (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
 		return "", err
 	}
@@ -72,7 +75,7 @@ func (n *Network) serve(from net.Conn, master, journal string) {
 		return
 	}
 
-	to, err := net.DialTimeout("tcp", journal, time.Second)
+	to, err := sockets.DialTimeout(context.Background(), journal, time.Second)
 	if err != nil {
 		return // the master is down
 	}

@@ -7,12 +7,15 @@ import (
 	"os"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/host/sockets"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // echo starts an echo server behind a proxy for master "b", and connects to it as master "a".
 func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,15 +30,13 @@ func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 		}
 	}()
 
-	n := NewNetwork(func(from *net.TCPAddr) string {
-		return owner(from.Port, map[string]int{"other": 1 << 30, "a": os.Getpid()})
-	})
+	n := NewNetwork(func(*net.TCPAddr) string { return "a" })
 	address, err := n.Front("b", l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	c, err := net.Dial("tcp", address)
+	c, err := sockets.Dial(t.Context(), address)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +68,9 @@ const longWait, shortWait = 10 * time.Second, 50 * time.Millisecond
 
 // TestCutAndHeal checks that either direction can be cut, and that buffered data is delivered
 // exactly once after Heal.
-func TestCutAndHeal(t *testing.T) {
+func TestCutAndHeal(t *testing.T) { testenv.Virtual(t, testCutAndHeal) }
+
+func testCutAndHeal(t *testing.T) {
 	n, c, r := echo(t)
 	if !ping(t, c, r, longWait) {
 		t.Fatal("no echo on a healthy network")
@@ -91,7 +94,9 @@ func TestCutAndHeal(t *testing.T) {
 }
 
 // TestDelay checks that the round-trip time includes the delays of both directions.
-func TestDelay(t *testing.T) {
+func TestDelay(t *testing.T) { testenv.Virtual(t, testDelay) }
+
+func testDelay(t *testing.T) {
 	n, c, r := echo(t)
 	const by = 30 * time.Millisecond
 	n.Delay("a", "b", by)
@@ -104,7 +109,9 @@ func TestDelay(t *testing.T) {
 
 // TestUnknownCallerRejected checks that the proxy closes connections that do not come from a
 // master.
-func TestUnknownCallerRejected(t *testing.T) {
+func TestUnknownCallerRejected(t *testing.T) { testenv.Virtual(t, testUnknownCallerRejected) }
+
+func testUnknownCallerRejected(t *testing.T) {
 	n := NewNetwork(func(*net.TCPAddr) string { return "" })
 	defer n.Close()
 
@@ -113,7 +120,7 @@ func TestUnknownCallerRejected(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	c, err := net.Dial("tcp", address)
+	c, err := sockets.Dial(t.Context(), address)
 	if err != nil {
 		t.Fatal(err)
 	}

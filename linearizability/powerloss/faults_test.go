@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // newFaultyHost returns a host, an open file on it, and a second mapping of its Faults, as the
@@ -45,7 +46,9 @@ func newFaultyHost(t *testing.T) (Host, vfs.File, *Faults) {
 }
 
 // TestFullDisk checks that creates and writes fail with ENOSPC until Heal is called.
-func TestFullDisk(t *testing.T) {
+func TestFullDisk(t *testing.T) { testenv.Virtual(t, testFullDisk) }
+
+func testFullDisk(t *testing.T) {
 	h, file, faults := newFaultyHost(t)
 	faults.Full.Store(true)
 
@@ -70,7 +73,9 @@ func TestFullDisk(t *testing.T) {
 }
 
 // TestSlowDisk checks that Sync and SyncData are delayed until Heal is called.
-func TestSlowDisk(t *testing.T) {
+func TestSlowDisk(t *testing.T) { testenv.Virtual(t, testSlowDisk) }
+
+func testSlowDisk(t *testing.T) {
 	const delay = 20 * time.Millisecond
 	_, file, faults := newFaultyHost(t)
 	faults.SyncDelayNs.Store(int64(delay))
@@ -87,7 +92,9 @@ func TestSlowDisk(t *testing.T) {
 }
 
 // TestClockJumps checks that the clock can be skewed in both directions and that Heal restores it.
-func TestClockJumps(t *testing.T) {
+func TestClockJumps(t *testing.T) { testenv.Virtual(t, testClockJumps) }
+
+func testClockJumps(t *testing.T) {
 	h, _, faults := newFaultyHost(t)
 	ahead := func() time.Duration { return time.Until(h.Now()).Round(time.Hour) }
 	for _, jump := range []time.Duration{time.Hour, -time.Hour} {

@@ -15,11 +15,14 @@ import (
 
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestRollback checks that synced writes survive, even after a rename, and that unsynced writes are
 // undone.
-func TestRollback(t *testing.T) {
+func TestRollback(t *testing.T) { testenv.Virtual(t, testRollback) }
+
+func testRollback(t *testing.T) {
 	dir := t.TempDir()
 	notes := filepath.Join(dir, "notes")
 
@@ -177,7 +180,9 @@ func (m *diskModel) crash(lose bool) {
 
 // TestRandomCrashes checks file contents against a model, across random writes, syncs, restarts and
 // power losses.
-func TestRandomCrashes(t *testing.T) {
+func TestRandomCrashes(t *testing.T) { testenv.Virtual(t, testRandomCrashes) }
+
+func testRandomCrashes(t *testing.T) {
 	for seed := range uint64(5) {
 		dir := t.TempDir()
 		m := &diskModel{
@@ -195,7 +200,9 @@ func TestRandomCrashes(t *testing.T) {
 }
 
 // TestUndoLogIsBounded checks that syncs truncate the undo log.
-func TestUndoLogIsBounded(t *testing.T) {
+func TestUndoLogIsBounded(t *testing.T) { testenv.Virtual(t, testUndoLogIsBounded) }
+
+func testUndoLogIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	h, err := NewHost(host.NewReal(), filepath.Join(dir, "notes"), &Faults{})
 	if err != nil {
