@@ -5,7 +5,7 @@
 //
 // It reads numbers.txt in the paper's directory and writes numbers.tex there. Each line of
 // numbers.txt holds a macro's name, an experiment and an expression that uses the methods of
-// experiments.Numbers:
+// harness.Numbers:
 //
 //	KillFirstMs  faults  .Median "failures" "SIGKILL" 0 "gap_ms"
 //
@@ -20,7 +20,6 @@ import (
 	"strings"
 	"text/template"
 
-	"github.com/forebay/forebay/bench/experiments"
 	"github.com/forebay/forebay/bench/harness"
 )
 
@@ -89,7 +88,7 @@ func evaluate(dir, expression string) (string, error) {
 	}
 
 	var value strings.Builder
-	if err := t.Execute(&value, experiments.NumbersOf(r)); err != nil {
+	if err := t.Execute(&value, harness.NumbersOf(r)); err != nil {
 		return "", err
 	}
 	if !number.MatchString(value.String()) {
