@@ -1,11 +1,9 @@
 package demo
 
 import (
-	"os"
 	"testing"
 
 	"github.com/forebay/forebay/bench/harness"
-	"github.com/forebay/forebay/bench/remotestore"
 )
 
 // TestUncachedSecondEpochFails checks that the demo fails if the cache did not hold the data.
@@ -17,9 +15,4 @@ func TestUncachedSecondEpochFails(t *testing.T) {
 	if err := (&demo{report: &Report{}}).summarize(r); err == nil {
 		t.Error("summarize accepted a second epoch that read from the store")
 	}
-}
-
-func TestMain(m *testing.M) {
-	remotestore.RunIfChild()
-	os.Exit(m.Run())
 }

@@ -12,11 +12,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestVerifyFailover checks that a lost or changed write, no write after the kill, and no new
 // leader are each reported.
-func TestVerifyFailover(t *testing.T) {
+func TestVerifyFailover(t *testing.T) { testenv.Virtual(t, testVerifyFailover) }
+
+func testVerifyFailover(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	if err := c.Mkdir(t.Context(), "/demo"); err != nil {
 		t.Fatal(err)
@@ -65,7 +68,9 @@ func TestVerifyFailover(t *testing.T) {
 
 // TestFailoverGap checks how FailoverGap is computed: among the intervals between consecutive
 // acknowledgements that end after the leader was killed, it is the longest.
-func TestFailoverGap(t *testing.T) {
+func TestFailoverGap(t *testing.T) { testenv.Virtual(t, testFailoverGap) }
+
+func testFailoverGap(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	at := func(ms int) time.Time { return time.UnixMilli(int64(ms)) }
 	for _, tt := range []struct {
@@ -100,7 +105,9 @@ func TestFailoverGap(t *testing.T) {
 }
 
 // TestWriteEndsAtItsFirstError checks that the writer returns its first error.
-func TestWriteEndsAtItsFirstError(t *testing.T) {
+func TestWriteEndsAtItsFirstError(t *testing.T) { testenv.Virtual(t, testWriteEndsAtItsFirstError) }
+
+func testWriteEndsAtItsFirstError(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	d := &demo{ctx: t.Context(), client: c, report: &Report{}} // /demo does not exist
 	acked, err := d.write(&atomic.Bool{})

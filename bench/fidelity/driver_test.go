@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fidelity
 
 import (
@@ -15,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // inSimulator runs f with a driver on a ready simulated cluster.
@@ -173,7 +176,9 @@ func TestBackgroundLoad(t *testing.T) {
 }
 
 // TestCounting checks that metadata and data messages are counted separately, once each.
-func TestCounting(t *testing.T) {
+func TestCounting(t *testing.T) { testenv.Virtual(t, testCounting) }
+
+func testCounting(t *testing.T) {
 	h := counting{host.Host(host.NewReal()), &counts{}}
 	server, err := h.Listen("127.0.0.1:0")
 	if err != nil {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fidelity
 
 import (
@@ -15,6 +17,7 @@ import (
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // newTrial returns a trial that runs the given operation without a cluster.
@@ -29,7 +32,9 @@ func idle(context.Context, int) error { return nil }
 // TestRounds checks trial.round. The first run of a workload must be treated as a warm-up. Each
 // round must end after one more run with little background load, or at the time limit. Every run
 // must be written as a CSV line.
-func TestRounds(t *testing.T) {
+func TestRounds(t *testing.T) { testenv.Virtual(t, testRounds) }
+
+func testRounds(t *testing.T) {
 	for name, c := range map[string]struct {
 		others float64
 		budget time.Duration
@@ -59,7 +64,9 @@ func (failingWriter) Write([]byte) (int, error) { return 0, errors.New("the disk
 
 // TestRoundErrors checks that a failed operation, preparation or raw data write fails the round
 // with the workload's name.
-func TestRoundErrors(t *testing.T) {
+func TestRoundErrors(t *testing.T) { testenv.Virtual(t, testRoundErrors) }
+
+func testRoundErrors(t *testing.T) {
 	q := Quiet{Cores: 1, Slices: 1, Others: 1}
 	broken := newTrial(func(_ context.Context, i int) error {
 		if i == 2 {

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package fidelity
 
 import (
@@ -11,6 +13,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestFitLine checks that fitLine recovers a line with non-negative coefficients, and never returns
@@ -86,7 +89,9 @@ func TestCopyOf(t *testing.T) {
 
 // TestDriverRun checks on a real host that each operation runs once within the concurrency limit,
 // and that an error stops the job.
-func TestDriverRun(t *testing.T) {
+func TestDriverRun(t *testing.T) { testenv.Virtual(t, testDriverRun) }
+
+func testDriverRun(t *testing.T) {
 	d := &driver{h: host.NewReal(), counts: &counts{}}
 	var done, now, maximum atomic.Int64
 	seen := make([]atomic.Int64, 100)

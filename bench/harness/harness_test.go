@@ -6,7 +6,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -56,29 +55,6 @@ func TestRepeat(t *testing.T) {
 	cancel()
 	if err := Repeat(canceled, 1, false, trial("d")); !errors.Is(err, context.Canceled) {
 		t.Errorf("after cancellation: %v", err)
-	}
-}
-
-// TestWatch checks that CPU time and memory are attributed to the process that used them.
-func TestWatch(t *testing.T) {
-	idle := exec.Command("sleep", "1000")
-	if err := idle.Start(); err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		_ = idle.Process.Kill()
-		_ = idle.Wait()
-	}()
-
-	m, err := Time("bytes", Processes{"idle": {idle.Process.Pid}, "exited": {math.MaxInt32}}, func() (int64, error) {
-		return int64(len(strings.Repeat("x", 200e6))), nil
-	})
-	if _, ok := m["rss_mb.exited"]; err != nil || ok || m["rss_mb."+generatorProcess] < 200 || m["rss_mb.idle"] > 20 ||
-		m["cpu_s."+generatorProcess] <= m["cpu_s.idle"] || m["bytes_per_s"] <= 0 {
-		t.Errorf("%v, %v", m, err)
-	}
-	if _, err := Time("bytes", nil, func() (int64, error) { return 0, nil }); err == nil {
-		t.Error("a measurement without operations succeeded")
 	}
 }
 

@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // Scrape returns the Prometheus metrics at address (HOST:PORT), by their names with any labels. It
@@ -83,6 +86,14 @@ func HeapExceptMB(ctx context.Context, address string, except []string) (float64
 	return total / 1e6, nil
 }
 
+// httpClient connects through package sockets, so that tests can run in virtual time.
+var httpClient = &http.Client{Transport: &http.Transport{
+	IdleConnTimeout: 90 * time.Second,
+	DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+		return sockets.Dial(ctx, address)
+	},
+}}
+
 // HTTPGet returns the body at a path of a server's host:port. It waits at most two minutes.
 func HTTPGet(ctx context.Context, address, path string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
@@ -93,7 +104,7 @@ func HTTPGet(ctx context.Context, address, path string) ([]byte, error) {
 		return nil, err
 	}
 
-	response, err := http.DefaultClient.Do(request)
+	response, err := httpClient.Do(request)
 	if err != nil {
 		return nil, err
 	}

@@ -2,16 +2,19 @@ package harness
 
 import (
 	"errors"
-	"net/http/httptest"
 	"net/http/pprof"
 	"runtime"
 	"sync"
 	"testing"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestLiveHeap checks that the heap includes retained memory, but not pooled buffers.
-func TestLiveHeap(t *testing.T) {
-	server := httptest.NewServer(pprof.Handler("heap"))
+func TestLiveHeap(t *testing.T) { testenv.Virtual(t, testLiveHeap) }
+
+func testLiveHeap(t *testing.T) {
+	server := testenv.NewHTTPServer(pprof.Handler("heap"))
 	defer server.Close()
 
 	address := server.Listener.Addr().String()
@@ -26,8 +29,10 @@ func TestLiveHeap(t *testing.T) {
 	runtime.KeepAlive(retained)
 }
 
-func TestHeapExcept(t *testing.T) {
-	server := httptest.NewServer(pprof.Handler("heap"))
+func TestHeapExcept(t *testing.T) { testenv.Virtual(t, testHeapExcept) }
+
+func testHeapExcept(t *testing.T) {
+	server := testenv.NewHTTPServer(pprof.Handler("heap"))
 	defer server.Close()
 
 	retained := make([][]byte, 25_000)
@@ -37,7 +42,7 @@ func TestHeapExcept(t *testing.T) {
 
 	runtime.GC()
 	all, err := HeapExceptMB(t.Context(), server.Listener.Addr().String(), nil)
-	rest, restErr := HeapExceptMB(t.Context(), server.Listener.Addr().String(), []string{"TestHeapExcept"})
+	rest, restErr := HeapExceptMB(t.Context(), server.Listener.Addr().String(), []string{"testHeapExcept"})
 	if err := errors.Join(err, restErr); err != nil || all-rest < 50 || all-rest > 200 {
 		t.Errorf("%v MB in all, and %v without this test's 100 MB: %v", all, rest, err)
 	}

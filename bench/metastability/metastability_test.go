@@ -1,37 +1,10 @@
 package metastability
 
 import (
-	"io"
-	"runtime"
 	"testing"
 
 	"github.com/forebay/forebay/bench/plot"
-	"github.com/forebay/forebay/sim/scenario/spec"
 )
-
-// TestClusterRecovers runs two cells of the map in which the cluster once stayed down for good.
-func TestClusterRecovers(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
-	base, err := spec.Load("metastability")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	m, err := Search(t.Context(), Options{
-		Base: base, Loads: []int{70}, Triggers: []string{"kill-masters:20s", "kill-all:3s"}, Within: DefaultWithin,
-		Seeds: 1, Jobs: runtime.GOMAXPROCS(0), Progress: io.Discard,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	for _, r := range m.Failures() {
-		t.Error(r.String())
-	}
-}
 
 // TestFigureShowsWorstSeed checks that one seed that does not recover marks its whole cell.
 func TestFigureShowsWorstSeed(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime/debug"
 	"strings"
@@ -62,11 +62,7 @@ func TestUse(t *testing.T) {
 			memory, descriptors, moreMemory, moreDescriptors, err)
 	}
 
-	child := exec.Command("true")
-	if err := child.Run(); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := (process{name: "child", pid: child.Process.Pid}).use(); err == nil {
+	if _, _, err := (process{name: "exited", pid: math.MaxInt32}).use(); err == nil {
 		t.Error("a process that has exited was measured")
 	}
 }

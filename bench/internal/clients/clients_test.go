@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestTooManyConnections checks that exceeding the file descriptor limit fails early and suggests a
@@ -86,7 +87,9 @@ func (c countedConn) Close() error { c.c.closed++; return nil }
 
 // TestConnPool checks how many connections are dialed and closed with and without sharing, and that
 // clients cannot use short-circuit reads.
-func TestConnPool(t *testing.T) {
+func TestConnPool(t *testing.T) { testenv.Virtual(t, testConnPool) }
+
+func testConnPool(t *testing.T) {
 	for _, test := range []struct{ count, dialed, closed int }{{3, 6, 0}, {0, 20, 20}} {
 		c := &counting{Host: host.NewReal()}
 		l := newConnPool(c, test.count)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestForEach checks that each index is processed once, that the concurrency limit holds, and that
@@ -75,7 +76,9 @@ func TestSleep(t *testing.T) {
 
 // TestDo checks that a failed operation's latency and error are both recorded, and that the
 // latency includes the time by which the operation was late.
-func TestDo(t *testing.T) {
+func TestDo(t *testing.T) { testenv.Virtual(t, testDo) }
+
+func testDo(t *testing.T) {
 	m := &member{}
 	broken := errors.New("broken")
 	for i, want := range []error{nil, broken} {
@@ -92,15 +95,17 @@ func TestDo(t *testing.T) {
 
 // TestProfiles checks that both profiles of both servers are saved on request, and that an HTTP
 // error leaves no file.
-func TestProfiles(t *testing.T) {
+func TestProfiles(t *testing.T) { testenv.Virtual(t, testProfiles) }
+
+func testProfiles(t *testing.T) {
 	requests := atomic.Int32{}
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := testenv.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		_, _ = io.WriteString(w, "profile of "+r.URL.Path)
 	}))
 	defer server.Close()
 
-	refusing := httptest.NewServer(http.NotFoundHandler())
+	refusing := testenv.NewHTTPServer(http.NotFoundHandler())
 	defer refusing.Close()
 
 	address := func(s *httptest.Server) string { return strings.TrimPrefix(s.URL, "http://") }

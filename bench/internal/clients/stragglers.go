@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // Slow and dead clients ("stragglers") start reading the file at longPath. The file is larger than
@@ -153,13 +154,13 @@ func (w *blackholeHost) Dial(target string, _ ...grpc.DialOption) (host.Conn, er
 // proxyTo returns the address of a proxy to target. It accepts only one connection, so a dead
 // client cannot reconnect.
 func (w *blackholeHost) proxyTo(target string) (string, error) {
-	far, err := net.Dial("tcp", target)
+	far, err := sockets.Dial(context.Background(), target)
 	if err != nil {
 		return "", err
 	}
 
 	w.onClose(far.Close)
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
 		return "", err
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"net"
 	"os"
 	"strings"
 	"testing"
@@ -12,12 +11,16 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/sockets"
 	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestBlackholeHost checks that once the proxy stops forwarding, the server receives nothing, not
 // even the end of the client's connection, until the proxy itself is closed.
-func TestBlackholeHost(t *testing.T) {
+func TestBlackholeHost(t *testing.T) { testenv.Virtual(t, testBlackholeHost) }
+
+func testBlackholeHost(t *testing.T) {
 	ok := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -25,7 +28,7 @@ func TestBlackholeHost(t *testing.T) {
 		}
 	}
 
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := sockets.Listen("127.0.0.1:0")
 	ok(err)
 	defer l.Close()
 
@@ -34,7 +37,7 @@ func TestBlackholeHost(t *testing.T) {
 
 	address, err := w.proxyTo(l.Addr().String())
 	ok(err)
-	near, err := net.Dial("tcp", address)
+	near, err := sockets.Dial(t.Context(), address)
 	ok(err)
 	far, err := l.Accept()
 	ok(err)
@@ -62,7 +65,9 @@ func TestBlackholeHost(t *testing.T) {
 }
 
 // TestReadSlowly checks that wrong or missing data is an error, and that cancellation is not.
-func TestReadSlowly(t *testing.T) {
+func TestReadSlowly(t *testing.T) { testenv.Virtual(t, testReadSlowly) }
+
+func testReadSlowly(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	if _, err := startPartialIO(t.Context(), c, "/unfinished"); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a straggler without its file: %v", err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/nodetest"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 func ms(values ...int) []time.Duration {
@@ -137,7 +138,9 @@ func TestSleep(t *testing.T) {
 }
 
 // TestVerify checks that a correct state passes, and that a missing file or an empty load fails.
-func TestVerify(t *testing.T) {
+func TestVerify(t *testing.T) { testenv.Virtual(t, testVerify) }
+
+func testVerify(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()

@@ -2,9 +2,6 @@ package failover
 
 import (
 	"context"
-	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +9,6 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/node/nodetest"
-	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -37,49 +33,13 @@ func TestLongestGap(t *testing.T) {
 	}
 }
 
-// TestFailMethods checks that a killed or stopped leader returns as a new process and a paused one
-// as the same process, even if the run is canceled.
-func TestFailMethods(t *testing.T) {
-	dir := t.TempDir()
-	binary := filepath.Join(dir, "sleeper")
-	if err := os.WriteFile(binary, []byte("#!/bin/sh\nexec sleep 1000\n"), 0o755); err != nil {
-		t.Fatal(err)
-	}
-
-	c, err := testcluster.Start(testcluster.Config{Binary: binary, Dir: dir, Masters: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-
-	n := c.Nodes("master")[0]
-	ended, end := context.WithCancel(t.Context())
-	end()
-
-	for _, method := range []Method{Kill, Stop, Pause} {
-		before := n.PID()
-		restore := (&injector{cfg: Config{Method: method}, c: c}).fail(n)
-		if n.Running() != (method == Pause) {
-			t.Errorf("%s: running = %t", method, n.Running())
-		}
-
-		begun, err := restore(ended)
-		if errors.Is(err, context.Canceled) != (method == Pause) || (method != Pause && err != nil) || begun.IsZero() {
-			t.Errorf("%s: restored at %v, %v", method, begun, err)
-		}
-
-		if same := n.PID() == before; !n.Running() || same != (method == Pause) {
-			t.Errorf("%s: PID is %d, was %d", method, n.PID(), before)
-		}
-		if testenv.Stopped(t, n.PID()) {
-			t.Errorf("%s: the process is still stopped", method)
-		}
-	}
-}
-
 // TestCheckDetectsEachViolation checks that each kind of wrong state is attributed to the right
 // operation.
 func TestCheckDetectsEachViolation(t *testing.T) {
+	testenv.Virtual(t, testCheckDetectsEachViolation)
+}
+
+func testCheckDetectsEachViolation(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()

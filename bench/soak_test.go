@@ -1,11 +1,12 @@
 //go:build e2e
 
-package soak
+package bench
 
 import (
 	"fmt"
 	"testing"
 
+	"github.com/forebay/forebay/bench/soak"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -13,8 +14,8 @@ import (
 func TestCrashProfile(t *testing.T) {
 	for _, loseDisks := range []bool{false, true} {
 		t.Run(fmt.Sprint("lose disks ", loseDisks), func(t *testing.T) {
-			report, err := Crash(t.Context(),
-				CrashConfig{Binary: testenv.Forebay(t), Kills: 8, LoseDisks: loseDisks, Seed: 1, Out: t.Output()})
+			report, err := soak.Crash(t.Context(),
+				soak.CrashConfig{Binary: testenv.Forebay(t), Kills: 8, LoseDisks: loseDisks, Seed: 1, Out: t.Output()})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,11 +1,12 @@
 //go:build e2e
 
-package namespace
+package bench
 
 import (
 	"io"
 	"testing"
 
+	"github.com/forebay/forebay/bench/namespace"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -13,13 +14,14 @@ import (
 // first table, and checks that the next leader ends with the whole tree.
 func TestImportSurvivesFailover(t *testing.T) {
 	ctx := t.Context()
-	c, err := Start(ctx, Config{Binary: testenv.Forebay(t), Dir: t.TempDir(), Masters: 3, Progress: io.Discard})
+	c, err := namespace.Start(ctx,
+		namespace.Config{Binary: testenv.Forebay(t), Dir: t.TempDir(), Masters: 3, Progress: io.Discard})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
 
-	tree, err := NewTree(300_000, false)
+	tree, err := namespace.NewTree(300_000, false)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,6 @@
-package remotestore
+//go:build e2e
+
+package bench
 
 import (
 	"bytes"
@@ -12,23 +14,21 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/forebay/forebay/bench/remotestore"
 )
 
-func TestMain(m *testing.M) {
-	RunIfChild()
-	os.Exit(m.Run())
-}
-
-// start starts a store with one bucket.
-func start(t *testing.T) (*Store, *minio.Core) {
-	s, err := Start(t.TempDir())
+// startStore starts a store with one bucket.
+func startStore(t *testing.T) (*remotestore.Store, *minio.Core) {
+	s, err := remotestore.Start(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
 
-	c, err := minio.NewCore(strings.TrimPrefix(s.Endpoint, "http://"),
-		&minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, ""), Region: Region})
+	c, err := minio.NewCore(strings.TrimPrefix(s.Endpoint, "http://"), &minio.Options{
+		Creds: credentials.NewStaticV4(remotestore.AccessKey, remotestore.SecretKey, ""), Region: remotestore.Region,
+	})
 	if err == nil {
 		err = c.MakeBucket(t.Context(), "bucket", minio.MakeBucketOptions{})
 	}
@@ -41,17 +41,17 @@ func start(t *testing.T) (*Store, *minio.Core) {
 // TestLimits checks that signed requests pass unchanged and are counted, and that no transfer is
 // faster than the model allows. A busy machine can only make them slower.
 func TestLimits(t *testing.T) {
-	s, c := start(t)
+	s, c := startStore(t)
 	const key, streams = "a dir/ü+%;?.bin", 4
 	data := bytes.Repeat([]byte("0123456789"), 100_000)
 	for _, tt := range []struct {
-		model   Model
+		model   remotestore.Model
 		atLeast time.Duration
 	}{
-		{Model{Latency: 200 * time.Millisecond}, 200 * time.Millisecond},
-		{Model{StreamBandwidth: 5e6}, 200 * time.Millisecond},
+		{remotestore.Model{Latency: 200 * time.Millisecond}, 200 * time.Millisecond},
+		{remotestore.Model{StreamBandwidth: 5e6}, 200 * time.Millisecond},
 		// The total limit allows a burst of one chunk.
-		{Model{TotalBandwidth: 10e6}, 370 * time.Millisecond},
+		{remotestore.Model{TotalBandwidth: 10e6}, 370 * time.Millisecond},
 	} {
 		if err := s.SetModel(tt.model); err != nil {
 			t.Fatal(err)
@@ -95,7 +95,9 @@ func TestLimits(t *testing.T) {
 		}
 
 		after, err := s.Counts()
-		want := Counts{Requests: 2 * streams, ReadBytes: streams * 1e6, WrittenBytes: streams * 1e6, Gets: streams}
+		want := remotestore.Counts{
+			Requests: 2 * streams, ReadBytes: streams * 1e6, WrittenBytes: streams * 1e6, Gets: streams,
+		}
 		if got := after.Since(before); err != nil || got != want {
 			t.Errorf("%+v: the counts are %+v: %v", tt.model, got, err)
 		}
@@ -104,8 +106,8 @@ func TestLimits(t *testing.T) {
 
 // TestRequestRate checks that requests above the limit get S3's SlowDown error and are counted.
 func TestRequestRate(t *testing.T) {
-	s, _ := start(t)
-	if err := s.SetModel(Model{RequestRate: 1}); err != nil {
+	s, _ := startStore(t)
+	if err := s.SetModel(remotestore.Model{RequestRate: 1}); err != nil {
 		t.Fatal(err)
 	}
 
@@ -129,7 +131,7 @@ func TestRequestRate(t *testing.T) {
 
 // TestEmptyObjects checks that an empty upload does not corrupt the next request.
 func TestEmptyObjects(t *testing.T) {
-	_, c := start(t)
+	_, c := startStore(t)
 	for range 20 {
 		_, err := c.Client.PutObject(t.Context(), "bucket", "empty", bytes.NewReader(nil), 0, minio.PutObjectOptions{})
 		if err == nil {
@@ -143,9 +145,14 @@ func TestEmptyObjects(t *testing.T) {
 
 // TestStoppedStore checks that a store whose process has died returns errors instead of counts.
 func TestStoppedStore(t *testing.T) {
-	s, _ := start(t)
-	_ = s.cmd.Process.Kill()
-	_, _ = s.cmd.Process.Wait()
+	s, _ := startStore(t)
+	process, err := os.FindProcess(s.PID)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	_ = process.Kill()
+	_, _ = process.Wait()
 	if _, err := s.Counts(); err == nil || !strings.Contains(err.Error(), "stopped") {
 		t.Errorf("Counts returned %v", err)
 	}

@@ -1,4 +1,6 @@
-package remotestore
+//go:build e2e
+
+package bench
 
 import (
 	"bytes"
@@ -9,13 +11,14 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/workloads/content"
 )
 
 // TestComputedListings checks listings of several pages, in a bucket as large as ImageNet.
 func TestComputedListings(t *testing.T) {
-	s, c := start(t)
-	set := DataSet{Files: 1_281_167, Directories: 1001, FileBytes: 1}
+	s, c := startStore(t)
+	set := remotestore.DataSet{Files: 1_281_167, Directories: 1001, FileBytes: 1}
 	if err := s.Compute(set); err != nil {
 		t.Fatal(err)
 	}
@@ -60,8 +63,9 @@ func TestComputedListings(t *testing.T) {
 
 // TestComputedObjects checks a ranged read and a missing key, and how requests are counted.
 func TestComputedObjects(t *testing.T) {
-	s, c := start(t)
-	set := DataSet{Files: 10, Directories: 1, FileBytes: 3 * chunkBytes}
+	const size = 3 * 256 << 10 // three of the proxy's chunks
+	s, c := startStore(t)
+	set := remotestore.DataSet{Files: 10, Directories: 1, FileBytes: size}
 	if err := s.Compute(set); err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +80,7 @@ func TestComputedObjects(t *testing.T) {
 	defer body.Close()
 
 	got, err := io.ReadAll(body)
-	if err != nil || !bytes.Equal(got, content.Of(set.Name(0), 0).Bytes(3 * chunkBytes)[3:]) {
+	if err != nil || !bytes.Equal(got, content.Of(set.Name(0), 0).Bytes(size)[3:]) {
 		t.Errorf("read %d wrong bytes: %v", len(got), err)
 	}
 

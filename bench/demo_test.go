@@ -1,6 +1,6 @@
 //go:build e2e
 
-package demo
+package bench
 
 import (
 	"bytes"
@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/bench/demo"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -16,7 +17,7 @@ import (
 func TestDemo(t *testing.T) {
 	var out bytes.Buffer
 	dir := t.TempDir()
-	r, err := Run(t.Context(), Config{Binary: testenv.Forebay(t), Files: 40, Dir: dir, Out: &out})
+	r, err := demo.Run(t.Context(), demo.Config{Binary: testenv.Forebay(t), Files: 40, Dir: dir, Out: &out})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &out)
 	}
