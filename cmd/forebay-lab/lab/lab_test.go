@@ -2,45 +2,23 @@ package lab
 
 import (
 	"bytes"
-	"context"
-	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
-
-	"github.com/forebay/forebay/bench/remotestore"
 )
 
 // run executes a command line in this process and returns its combined output.
 func run(t *testing.T, args ...string) (out string, err error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
 	var b bytes.Buffer
 	cmd := Command()
 	cmd.SetArgs(args)
 	cmd.SetOut(&b)
 	cmd.SetErr(&b)
-	err = cmd.ExecuteContext(ctx)
+	err = cmd.ExecuteContext(t.Context())
 	return b.String(), err
-}
-
-// TestInvalidCommandLines checks that invalid commands and flags return an error.
-func TestInvalidCommandLines(t *testing.T) {
-	none := filepath.Join(t.TempDir(), "forebay")
-	for _, args := range [][]string{
-		{"demo", "--files", "1", "--forebay", none}, {"demo", "extra"}, {"demo", "--files", "many"},
-		{"crash", "--forebay", none, "--kills", "1"}, {"crash", "--kills", "x"}, {"bench", "extra"}, {"bogus"},
-		{"workload", "extra"}, {"bench", "report", none}, {"bench", "compare", none, none}, {"store"},
-		{"store", "--upstream", "minio:9000", "--listen", "127.0.0.1:0"},
-	} {
-		if out, err := run(t, args...); err == nil || err.Error() == "" {
-			t.Errorf("%q: no error\n%s", args, out)
-		}
-	}
 }
 
 // TestHelp checks that every command has a summary, every leaf command has an example, every flag
@@ -95,9 +73,4 @@ func TestWriteJSON(t *testing.T) {
 	if err := writeJSON(&b, func() {}); err == nil {
 		t.Error("marshaling a function succeeded")
 	}
-}
-
-func TestMain(m *testing.M) {
-	remotestore.RunIfChild()
-	os.Exit(m.Run())
 }

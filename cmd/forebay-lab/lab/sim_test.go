@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/model"
-	"github.com/forebay/forebay/sim/scenario"
 	"github.com/forebay/forebay/sim/scenario/measure"
 	"github.com/forebay/forebay/sim/scenario/spec"
 )
@@ -187,35 +186,6 @@ func TestSimScenarios(t *testing.T) {
 		if fields := strings.Fields(lines[i]); len(fields) < 3 || fields[0] != name {
 			t.Errorf("line %q, want %s and a description", lines[i], name)
 		}
-	}
-}
-
-// TestSimSweep checks that a sweep of one seed prints statistics and then fails, because one seed
-// cannot cover every operation and fault. It also checks that an interrupted sweep or run fails.
-func TestSimSweep(t *testing.T) {
-	out, _, err := runSplit(t.Context(), "sim", "sweep", "--first-seed", "7", "--seeds", "1", "--json")
-	var w scenario.Sweep
-	if e := json.Unmarshal([]byte(out), &w); e != nil || w.Seeds != 1 || len(w.Failed) != 0 || w.Operations == 0 {
-		t.Errorf("%v, %+v\n%s", e, w, out)
-	}
-	if err == nil || !strings.Contains(err.Error(), "no seed reached") {
-		t.Errorf("one seed reached everything: %v", err)
-	}
-
-	out, _, err = runSplit(t.Context(), "sim", "sweep", "--seeds", "0")
-	if err == nil || !strings.Contains(out, "seeds 0, operations 0") ||
-		!strings.Contains(out, "coverage operation read ") {
-		t.Errorf("no seed: %v\n%s", err, out)
-	}
-
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, _, err := runSplit(ctx, "sim", "sweep", "--seeds", "5"); err == nil ||
-		strings.Contains(err.Error(), "no seed reached") {
-		t.Errorf("interrupted: %v", err)
-	}
-	if _, _, err := runSplit(ctx, "sim", "run", "--scenario", scenarioFile(t, tinyScenario), "--quiet"); err == nil {
-		t.Error("an interrupted run succeeded")
 	}
 }
 

@@ -1,15 +1,11 @@
 package lab
 
 import (
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/forebay/forebay/sim/saved"
-	"github.com/forebay/forebay/sim/scenario"
-	"github.com/forebay/forebay/sim/scenario/spec"
-	"github.com/forebay/forebay/sim/shrink"
 )
 
 // TestSimShrinkTargets checks how arguments select the run to minimize and the output file.
@@ -61,51 +57,5 @@ func TestSimShrinkTargets(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), tt.want) || out != "" {
 			t.Errorf("%q: %v, %q; want an error with %q", tt.args, err, out, tt.want)
 		}
-	}
-}
-
-// TestWriteShrunk checks that the minimized run can be replayed and that its header summarizes the
-// reduction.
-func TestWriteShrunk(t *testing.T) {
-	s, err := spec.Parse([]byte(tinyScenario))
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	s.Name = "tiny"
-	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: 4})
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	before := *s
-	before.Clients = 9
-
-	r := &shrink.Result{
-		Runs: 5, Done: true, First: scenario.Outcome{Scenario: &before}, Last: scenario.Outcome{
-			Seed: 4, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "a-sort", Message: "some words"},
-		},
-	}
-
-	file := filepath.Join(t.TempDir(), "small.yaml")
-	var out strings.Builder
-	err = writeShrunk(t.Context(), &out, r, file)
-	if err != nil || !strings.Contains(out.String(), "2 of 9 clients; 5 runs") ||
-		!strings.Contains(out.String(), "seed 4 fails with a-sort: some words") {
-		t.Errorf("%v, %q", err, out.String())
-	}
-
-	text, _ := os.ReadFile(file)
-	for _, want := range []string{
-		"# note: kept 2 of 9 clients", "# seed: 4", "# failure: some words", "# kind: a-sort",
-	} {
-		if !strings.Contains(string(text), want) {
-			t.Errorf("the file lacks %q:\n%s", want, text)
-		}
-	}
-
-	if out, _, err := runSplit(t.Context(), "sim", "replay", file, "--quiet", "--timeline", ""); err != nil ||
-		!strings.Contains(out, "matches the saved run") {
-		t.Errorf("%v\n%s", err, out)
 	}
 }

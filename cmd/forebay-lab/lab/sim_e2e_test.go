@@ -1,6 +1,9 @@
+//go:build e2e
+
 package lab
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -11,25 +14,36 @@ import (
 	"github.com/forebay/forebay/sim/saved"
 	"github.com/forebay/forebay/sim/scenario"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/sim/shrink"
 )
 
-// historyOf extracts from a printed report the hash that identifies the simulated run.
-func historyOf(t *testing.T, out string) string {
-	t.Helper()
-	found := regexp.MustCompile(`history ([0-9a-f]{16})`).FindStringSubmatch(out)
-	if found == nil {
-		t.Fatalf("no history in\n%s", out)
+// TestSimSweep checks that a sweep of one seed prints statistics and then fails, because one seed
+// cannot cover every operation and fault. It also checks that an interrupted sweep or run fails.
+func TestSimSweep(t *testing.T) {
+	out, _, err := runSplit(t.Context(), "sim", "sweep", "--first-seed", "7", "--seeds", "1", "--json")
+	var w scenario.Sweep
+	if e := json.Unmarshal([]byte(out), &w); e != nil || w.Seeds != 1 || len(w.Failed) != 0 || w.Operations == 0 {
+		t.Errorf("%v, %+v\n%s", e, w, out)
 	}
-	return found[1]
-}
+	if err == nil || !strings.Contains(err.Error(), "no seed reached") {
+		t.Errorf("one seed reached everything: %v", err)
+	}
 
-func read(t *testing.T, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
+	out, _, err = runSplit(t.Context(), "sim", "sweep", "--seeds", "0")
+	if err == nil || !strings.Contains(out, "seeds 0, operations 0") ||
+		!strings.Contains(out, "coverage operation read ") {
+		t.Errorf("no seed: %v\n%s", err, out)
 	}
-	return string(text)
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, _, err := runSplit(ctx, "sim", "sweep", "--seeds", "5"); err == nil ||
+		strings.Contains(err.Error(), "no seed reached") {
+		t.Errorf("interrupted: %v", err)
+	}
+	if _, _, err := runSplit(ctx, "sim", "run", "--scenario", scenarioFile(t, tinyScenario), "--quiet"); err == nil {
+		t.Error("an interrupted run succeeded")
+	}
 }
 
 // TestSimRecord checks that recording events does not change a simulated run, that filters select
@@ -187,4 +201,69 @@ func TestSaveFailure(t *testing.T) {
 	if err := saveFailure(t.Context(), file, o); err == nil || !strings.Contains(err.Error(), "save seed 5") {
 		t.Errorf("saving below a regular file: %v", err)
 	}
+}
+
+// TestWriteShrunk checks that the minimized run can be replayed and that its header summarizes the
+// reduction.
+func TestWriteShrunk(t *testing.T) {
+	s, err := spec.Parse([]byte(tinyScenario))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	s.Name = "tiny"
+	report, err := scenario.Run(t.Context(), s, scenario.Options{Seed: 4})
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	before := *s
+	before.Clients = 9
+
+	r := &shrink.Result{
+		Runs: 5, Done: true, First: scenario.Outcome{Scenario: &before}, Last: scenario.Outcome{
+			Seed: 4, Scenario: s, Report: report, Failure: scenario.Failure{Kind: "a-sort", Message: "some words"},
+		},
+	}
+
+	file := filepath.Join(t.TempDir(), "small.yaml")
+	var out strings.Builder
+	err = writeShrunk(t.Context(), &out, r, file)
+	if err != nil || !strings.Contains(out.String(), "2 of 9 clients; 5 runs") ||
+		!strings.Contains(out.String(), "seed 4 fails with a-sort: some words") {
+		t.Errorf("%v, %q", err, out.String())
+	}
+
+	text, _ := os.ReadFile(file)
+	for _, want := range []string{
+		"# note: kept 2 of 9 clients", "# seed: 4", "# failure: some words", "# kind: a-sort",
+	} {
+		if !strings.Contains(string(text), want) {
+			t.Errorf("the file lacks %q:\n%s", want, text)
+		}
+	}
+
+	if out, _, err := runSplit(t.Context(), "sim", "replay", file, "--quiet", "--timeline", ""); err != nil ||
+		!strings.Contains(out, "matches the saved run") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
+// historyOf extracts from a printed report the hash that identifies the simulated run.
+func historyOf(t *testing.T, out string) string {
+	t.Helper()
+	found := regexp.MustCompile(`history ([0-9a-f]{16})`).FindStringSubmatch(out)
+	if found == nil {
+		t.Fatalf("no history in\n%s", out)
+	}
+	return found[1]
+}
+
+func read(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
 }
