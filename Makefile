@@ -145,7 +145,7 @@ test-posix: ## Compare a FUSE mount with the local disk, and list the skipped ca
 	  echo "$$(grep -c -- '--- PASS' $(BIN)/posix.txt) cases passed; see $(BIN)/posix.txt"; exit $$code
 
 test-tutorial: ## Follow docs/guide/own-policy.md in a new module.
-	$(GO) test -count=1 -timeout 15m -v ./docs -run TestOwnPolicyTutorial -tutorial
+	$(GO) test -count=1 -timeout 15m -v -tags integration ./docs -run TestFollowOwnPolicyTutorial
 
 ##@ Tests that need other programs
 

@@ -1,19 +1,18 @@
 package docs
 
 import (
-	"flag"
 	"os"
-	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
 )
 
-var runTutorial = flag.Bool("tutorial", false, "follow guide/own-policy.md, which takes minutes")
+// TestOwnPolicyTutorial checks that the tutorial shows the files of the example.
+func TestOwnPolicyTutorial(t *testing.T) { tutorialScript(t) }
 
-// TestOwnPolicyTutorial checks that the tutorial shows the files of the example. With -tutorial, it
-// also follows the steps word for word.
-func TestOwnPolicyTutorial(t *testing.T) {
+// tutorialScript returns the tutorial's steps as a shell script. It fails the test if a file in the
+// tutorial differs from the example.
+func tutorialScript(t *testing.T) string {
 	text, err := os.ReadFile("guide/own-policy.md")
 	if err != nil {
 		t.Fatal(err)
@@ -31,16 +30,5 @@ func TestOwnPolicyTutorial(t *testing.T) {
 		}
 		script.WriteString("cat >" + name + " <<'EOF'\n" + block[2] + "EOF\n")
 	}
-
-	if !*runTutorial {
-		return
-	}
-
-	script.WriteString("test -s sim-results/fifo/hit_ratio_pct.png\ngrep -q ,fifo, sim-results/fifo/results.csv\n")
-	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script.String())
-	cmd.Dir = ".."
-	cmd.Env = append(os.Environ(), "TMPDIR="+t.TempDir())
-	if output, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, output)
-	}
+	return script.String()
 }

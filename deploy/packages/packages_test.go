@@ -135,3 +135,18 @@ func sandbox(t *testing.T, dir, script string) {
 		t.Logf("%s", line)
 	}
 }
+
+// run runs a command in the root of the repository, and returns its standard output.
+func run(t *testing.T, env []string, command ...string) []byte {
+	t.Helper()
+	var stderr bytes.Buffer
+	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
+	cmd.Dir = root
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s%s", strings.Join(command, " "), err, out, &stderr)
+	}
+	return out
+}
