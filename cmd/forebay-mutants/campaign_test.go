@@ -87,7 +87,7 @@ func TestOutcomes(t *testing.T) {
 	}
 
 	path := filepath.Join(t.TempDir(), "out.json")
-	if err := writeJSON(path, newReport(t.Context(), t.TempDir(), []string{"-x"}, results)); err != nil {
+	if err := writeJSON(path, newReport("abc1234", []string{"-x"}, results)); err != nil {
 		t.Fatal(err)
 	}
 

@@ -137,7 +137,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 
 	printTable(out, results, time.Since(start))
 	if o.json != "" {
-		if err := writeJSON(o.json, newReport(ctx, o.root, args, results)); err != nil {
+		if err := writeJSON(o.json, newReport(commitOf(ctx, o.root), args, results)); err != nil {
 			return err
 		}
 	}

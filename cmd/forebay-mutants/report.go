@@ -25,14 +25,14 @@ type campaignReport struct {
 	Mutants       []result  `json:"mutants"`
 }
 
-func newReport(ctx context.Context, root string, args []string, results []result) campaignReport {
+func newReport(commit string, args []string, results []result) campaignReport {
 	r := campaignReport{
 		Command: strings.Join(append([]string{"mutants"}, args...), " "),
 		Time:    time.Now().UTC().Truncate(time.Second), Mutants: results,
 		Machine: fmt.Sprintf("%s/%s, %d CPUs, %s", runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), runtime.Version()),
 	}
 
-	r.Commit = commitOf(ctx, root)
+	r.Commit = commit
 	r.Killed = count(results, killed)
 	r.KilledByTests = count(results, killedByTest)
 	r.Explained = count(results, explained)
