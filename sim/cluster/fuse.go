@@ -48,7 +48,8 @@ type FUSEMount struct {
 
 	c        *Cluster
 	cfg      FUSEConfig
-	rng      *rand.Rand
+	rng      *rand.Rand // for crashes
+	cached   *rand.Rand // decides which files have a backing file
 	recovery []byte
 }
 
@@ -57,6 +58,7 @@ func (c *Cluster) MountFUSE(name string, machine world.NodeConfig, cfg FUSEConfi
 	m := &FUSEMount{
 		Kernel: kernel.New(c.World.NewNode(name+"-kernel", machine)), Daemon: c.World.NewNode(name, machine),
 		c: c, cfg: cfg, rng: c.World.Stream("supervisor of " + name), recovery: make([]byte, recoveryBytes),
+		cached: c.World.Stream("backing files of " + name),
 	}
 	m.Kernel.Violated = cfg.Violated
 	m.Kernel.Dispatched = m.crashDuringRequest
@@ -169,7 +171,7 @@ type backingFiles struct {
 
 // Acquire fails at random, as it would for a file that the local worker has not cached.
 func (b *backingFiles) Acquire(s *dfs.FileStatus) detached.BackingFile {
-	if s.Length == 0 || s.Persist != dfs.Persisted || b.m.rng.IntN(3) == 0 {
+	if s.Length == 0 || s.Persist != dfs.Persisted || b.m.cached.IntN(3) == 0 {
 		return nil
 	}
 

@@ -35,6 +35,8 @@ type Options struct {
 	Log      *slog.Logger    // logger for production code; defaults to Record
 
 	copyMessages bool // see world.World.CopyMessages
+	// nextOperation, if not nil, replaces the random choice of each user's next operation.
+	nextOperation func(*user.User) string
 }
 
 // run connects the parts of one simulation.
@@ -44,6 +46,8 @@ type run struct {
 	meter    *measure.Meter
 	injector *faults.Injector
 	checker  *checks.Checker
+
+	nextOperation func(*user.User) string
 
 	generatorErr    error // why Scenario.Workload has not succeeded
 	snapshotPending bool  // the clients wait for Scenario.DatasetSnapshot
@@ -118,7 +122,11 @@ func newRun(s *spec.Scenario, w *world.World, o Options) *run {
 		o.Log = o.Record.Logger(w.Sched.Elapsed)
 	}
 
-	r := &run{State: state.New(s, w, o.Log), users: &user.Population{}}
+	if o.nextOperation == nil {
+		o.nextOperation = (*user.User).NextOperation
+	}
+
+	r := &run{State: state.New(s, w, o.Log), users: &user.Population{}, nextOperation: o.nextOperation}
 	r.meter = measure.NewMeter(r.State, o.Seed, r.users.BytesRead)
 	r.injector = faults.NewInjector(r.State, r.users, r.meter.RecordFault)
 	r.checker = checks.New(r.State, r.users)

@@ -43,7 +43,7 @@ func (r *run) work(u *user.User) {
 	}
 
 	for n := 1; r.World.Sched.Elapsed() < until; n++ {
-		r.runOperation(ctx, u, u.Group.Choices[u.Rand.IntN(len(u.Group.Choices))])
+		r.runOperation(ctx, u, r.nextOperation(u))
 		if d := u.Pause(n); d > 0 {
 			_ = u.Node.Sleep(ctx, d)
 		}
@@ -58,6 +58,7 @@ func (r *run) runOperation(ctx context.Context, u *user.User, name string) {
 
 	before := r.meter.BeginOperation()
 	u.Began = before
+	u.UseStreamOf(name)
 	span := u.TraceOperation(name)
 	err := ops.ByName[name](bounded, u)
 	span.End(r.World.Sched.Elapsed(), errorText(err))

@@ -22,6 +22,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"time"
+
+	"github.com/forebay/forebay/sim/random"
 )
 
 // Epoch is the Unix time, in seconds, that corresponds to virtual time zero.
@@ -55,7 +57,7 @@ type Tracer func(now time.Duration, group, task string)
 
 // New returns a scheduler whose event order is determined by seed.
 func New(seed uint64) *Scheduler {
-	return &Scheduler{order: rand.New(rand.NewPCG(seed, 0x5eed)), hash: seed ^ 0x9e3779b97f4a7c15}
+	return &Scheduler{order: random.New(seed, "order of events"), hash: seed ^ 0x9e3779b97f4a7c15}
 }
 
 // Elapsed returns the virtual time since the start, including the time that the running task has

@@ -1,6 +1,10 @@
 package world
 
-import "maps"
+import (
+	"maps"
+
+	"github.com/forebay/forebay/sim/random"
+)
 
 // An enabled buggify point fires once in buggifyOdds calls, on average.
 const buggifyOdds = 4
@@ -10,6 +14,7 @@ type hookState struct {
 	probes  map[string]int
 	enabled map[string]bool // the enabled buggify points
 	fired   map[string]int
+	streams random.Streams // one for each buggify point
 }
 
 // EnableBuggify enables exactly the named buggify points (see host.NewBuggify).
@@ -18,8 +23,6 @@ func (w *World) EnableBuggify(paths []string) {
 	for _, p := range paths {
 		w.hooks.enabled[p] = true
 	}
-	// This string seeds the random source, so changing it would change the run of every seed.
-	w.buggifyRand = w.stream("rare paths")
 }
 
 // HookCounts returns how often each probe was reached and each buggify point fired.
@@ -38,7 +41,7 @@ func (n *Node) Reached(state string) {
 // Take reports whether a buggify point fires. It is called by package host, and draws a random
 // number only if the point is enabled.
 func (n *Node) Take(path string) bool {
-	if !n.w.hooks.enabled[path] || n.w.buggifyRand.IntN(buggifyOdds) != 0 {
+	if !n.w.hooks.enabled[path] || !n.w.hooks.streams.OneIn(path, buggifyOdds) {
 		return false
 	}
 	if n.w.hooks.fired == nil {

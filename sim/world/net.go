@@ -42,6 +42,7 @@ type nic struct {
 type Net struct {
 	w        *World
 	rng      *rand.Rand
+	lossRng  *rand.Rand
 	Topology Topology
 	// Loss is the fraction of messages that are lost. On a connection, a loss only adds a
 	// retransmission delay.
@@ -61,7 +62,10 @@ type Net struct {
 }
 
 func newNet(w *World) *Net {
-	return &Net{w: w, rng: w.stream("network"), Topology: DefaultTopology, cut: map[[2]string]uint64{}}
+	return &Net{
+		w: w, rng: w.stream("network"), lossRng: w.stream("lost messages"), Topology: DefaultTopology,
+		cut: map[[2]string]uint64{},
+	}
 }
 
 // Cut drops all traffic from one node to another, in that direction only. Connections between them
@@ -225,7 +229,7 @@ func (p *pipe) feed() {
 
 		x.at = p.passed + int64(n.latency(p.from, p.to))
 		p.unsent = x.next
-		if n.Loss > 0 && n.rng.Float64() < n.Loss {
+		if n.Loss > 0 && n.lossRng.Float64() < n.Loss {
 			x.at += int64(firstRetransmit)
 		}
 		if x == p.first {
@@ -311,7 +315,7 @@ func (n *Net) SendDatagram(from, to *Node, name string, size int, arrive func())
 	at := n.carry(from.nic, to.nic, size) + int64(n.latency(from.nic, to.nic))
 
 	// There is no retransmission, so that the journal's own retries are exercised.
-	if n.Loss > 0 && n.rng.Float64() < n.Loss {
+	if n.Loss > 0 && n.lossRng.Float64() < n.Loss {
 		return
 	}
 

@@ -25,8 +25,8 @@
 // Disk operations are charged with sched.Spend, because they may run under a lock. The network and
 // the cores make goroutines block. Each resource is modeled by the time at which it becomes free.
 //
-// A run depends only on its seed. Each node, each disk and the network has its own random source,
-// so a change in one does not disturb the others.
+// A run depends only on its seed. Each node, each disk, each buggify point and the network has its
+// own random stream (see package random), so a change in one does not disturb the others.
 package world
 
 import (
@@ -40,6 +40,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/sim/memfs"
+	"github.com/forebay/forebay/sim/random"
 	"github.com/forebay/forebay/sim/sched"
 	"github.com/forebay/forebay/system/host"
 )
@@ -57,28 +58,21 @@ type World struct {
 	nodes        map[string]*Node
 	order        []*Node // in creation order
 
-	observer    Observer // may be nil
-	calls       uint64
-	hooks       hookState
-	buggifyRand *rand.Rand
+	observer Observer // may be nil
+	calls    uint64
+	hooks    hookState
 }
 
 // New returns an empty world whose behavior is determined by seed.
 func New(seed uint64) *World {
 	w := &World{Sched: sched.New(seed), seed: seed, nodes: map[string]*Node{}}
 	w.Net = newNet(w)
+	w.hooks.streams.Seed = w.stream("buggify points").Uint64()
 	return w
 }
 
-// stream returns an independent random source derived from the seed and purpose. Changing a purpose
-// string changes the history of every seed.
-func (w *World) stream(purpose string) *rand.Rand {
-	h := uint64(14695981039346656037)
-	for i := range len(purpose) {
-		h = (h ^ uint64(purpose[i])) * 1099511628211
-	}
-	return rand.New(rand.NewPCG(w.seed, h))
-}
+// stream returns the random stream with the given name, from its start.
+func (w *World) stream(name string) *rand.Rand { return random.New(w.seed, name) }
 
 // Close kills all simulated goroutines, which otherwise leak. It must be called outside Run, and
 // the world must not be used afterwards.

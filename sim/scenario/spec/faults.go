@@ -21,8 +21,7 @@ var countedFaults = []string{
 }
 
 // ParseFaults parses a --faults flag: "all", "none", or a comma-separated list of fault kinds. It
-// returns nil for "all". The result is sorted and deduplicated, because the order determines which
-// scenario a seed generates.
+// returns nil for "all". The result is sorted and deduplicated.
 func ParseFaults(text string) ([]string, error) {
 	switch text {
 	case "all":
@@ -102,6 +101,5 @@ var FaultKinds = []string{
 	KindStallStore, "stall-disk", "stall-leader-disk", "slow-leader", "slow-worker", "kill-masters", "drain-worker",
 }
 
-// FaultNames returns the sorted fault kinds. Random scenarios are generated from this list, so a
-// rename that changes the order also changes the scenario of every seed.
+// FaultNames returns the sorted fault kinds.
 func FaultNames() []string { return slices.Sorted(slices.Values(FaultKinds)) }

@@ -4,12 +4,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 )
 
 // KindCrashDaemon is the fault that crashes the daemon of a FUSE mount.
@@ -57,15 +54,9 @@ var fuseProfile = Profile{
 		if rng.IntN(4) == 0 {
 			s.FUSE.WriteType = dfs.WriteAsyncThrough.String()
 		}
-
-		// The files are small, so make the code treat them as large ones.
-		for _, path := range host.BuggifyPoints() {
-			if isFUSEBuggify(path) && rng.IntN(2) == 0 && !slices.Contains(s.Buggify, path) {
-				s.Buggify = append(s.Buggify, path)
-			}
-		}
 	},
-	calmOdds: 5,
+	// The files are small, so make the code treat them as large ones.
+	buggify:            []string{"fuse: "},
+	buggifyProbability: 0.5,
+	calmOdds:           5,
 }
-
-func isFUSEBuggify(path string) bool { return strings.HasPrefix(path, "fuse: ") }

@@ -28,9 +28,8 @@ func (s *Scenario) EstimateMemory() int64 {
 		for _, g := range s.ClientGroups() {
 			count := float64(g.Clients) * g.Rate * max(s.Duration-g.From-s.RampUp/2, 0).Seconds()
 			operations += count
-			writes += count * float64(g.Mix["write"]+g.Mix["replace"]) / float64(len(g.Choices))
-			writtenBytes += count * float64(g.Mix["write-large"]) / float64(len(g.Choices)) *
-				float64(s.LargeSizeLimit()) / 2
+			writes += count * (g.share("write") + g.share("replace"))
+			writtenBytes += count * g.share("write-large") * float64(s.LargeSizeLimit()) / 2
 		}
 
 		files = float64(s.Files)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forebay/forebay/sim/random"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
@@ -24,8 +25,14 @@ type Profile struct {
 	moreOperations, moreFaults []string
 	// Each seed also has one of these faults.
 	oneOf []string
-	// configure adjusts sizes and settings. It is nil in the general profile.
+	// configure adjusts sizes and settings. It may be nil.
 	configure func(s *Scenario, rng *rand.Rand)
+	// If jobs is set, each seed adds random jobs.
+	jobs bool
+	// Each buggify point whose name contains one of these strings is enabled with
+	// buggifyProbability.
+	buggify            []string
+	buggifyProbability float64
 	// If calmOdds is not 0, one seed in that many has no faults and no buggify points. Some
 	// guarantees hold only then.
 	calmOdds int
@@ -160,9 +167,7 @@ var commonProfiles = []Profile{
 			"denied-access", "load-metadata",
 		},
 		moreFaults: []string{KindKillLeader, "restart-worker", KindBrownout, "cut-worker", "pause-worker"},
-		configure: func(s *Scenario, rng *rand.Rand) {
-			s.swarmJobs(rng)
-		},
+		jobs:       true,
 	},
 	{
 		name:           "operator-errors",
@@ -186,20 +191,11 @@ var commonProfiles = []Profile{
 		},
 		moreFaults: append([]string{"restart-worker", KindBrownout, KindLostReplies, "kill-all", "wipe-master"},
 			leaderFaults...),
-		oneOf: []string{KindKillLeader, KindCutLeader, KindBrownout},
-		configure: func(s *Scenario, rng *rand.Rand) {
-			s.Rate /= 4
-			// The trees are small, so make the code treat them as large ones.
-			for _, path := range host.BuggifyPoints() {
-				if slices.ContainsFunc([]string{"sorted table", "listing is merged", "its cursor"}, func(
-					part string,
-				) bool {
-					return strings.Contains(path, part)
-				}) && rng.IntN(4) > 0 && !slices.Contains(s.Buggify, path) {
-					s.Buggify = append(s.Buggify, path)
-				}
-			}
-		},
+		oneOf:     []string{KindKillLeader, KindCutLeader, KindBrownout},
+		configure: func(s *Scenario, _ *rand.Rand) { s.Rate /= 4 },
+		// The trees are small, so make the code treat them as large ones.
+		buggify:            []string{"sorted table", "listing is merged", "its cursor"},
+		buggifyProbability: 0.75,
 	},
 }
 
@@ -245,14 +241,9 @@ var peersProfile = Profile{
 		if rng.IntN(4) == 0 {
 			s.WorkerCache = Size(6+rng.IntN(10)) * dfs.PageSizeBytes
 		}
-
-		for _, path := range host.BuggifyPoints() {
-			concernsPeers := strings.Contains(path, "to a peer") || strings.Contains(path, "block is hot")
-			if concernsPeers && rng.IntN(2) == 0 && !slices.Contains(s.Buggify, path) {
-				s.Buggify = append(s.Buggify, path)
-			}
-		}
 	},
+	buggify:            []string{"to a peer", "block is hot"},
+	buggifyProbability: 0.5,
 }
 
 // ProfileNames lists the profiles of a sweep.
@@ -273,7 +264,8 @@ func ProfileNamed(name string) (Profile, bool) {
 
 // focus replaces the load and the faults of a general scenario with those of a profile. Only faults
 // of the given kinds are used.
-func (s *Scenario) focus(rng *rand.Rand, p Profile, kinds []string) {
+func (s *Scenario) focus(streams *random.Streams, p Profile, kinds []string) {
+	rng := streams.Of("profile")
 	s.Duration = 20 * time.Second
 	s.Rate = 15 + 25*rng.Float64()
 	s.Clients = 3 + rng.IntN(3)
@@ -287,36 +279,51 @@ func (s *Scenario) focus(rng *rand.Rand, p Profile, kinds []string) {
 	s.MetadataCache = rng.IntN(3) == 0
 
 	for _, name := range p.operations {
-		s.Mix[name] = 10 + rng.IntN(20)
+		s.Mix[name] = 10 + operationStream(streams, name).IntN(20)
 	}
 
 	for _, name := range p.moreOperations {
-		if rng.IntN(2) == 0 {
-			s.Mix[name] = 1 + rng.IntN(10)
-		}
+		s.swarmOperation(streams, name, 0.5, 10)
 	}
 
-	p.configure(s, rng)
+	if p.configure != nil {
+		p.configure(s, rng)
+	}
 	s.Replicas = min(s.Replicas, s.Workers)
-	if len(p.oneOf) > 0 {
-		p.faults = append(slices.Clone(p.faults), p.oneOf[rng.IntN(len(p.oneOf))])
+	if p.jobs {
+		s.swarmJobs(streams)
 	}
 
-	for i, kind := range slices.Concat(p.faults, p.moreFaults) {
-		always := i < len(p.faults)
-		if (!always && (rng.IntN(4) > 0 || slices.Contains(p.faults, kind))) || !slices.Contains(kinds, kind) {
-			continue
+	for _, path := range host.BuggifyPoints() {
+		if slices.ContainsFunc(p.buggify, func(part string) bool { return strings.Contains(path, part) }) {
+			s.swarmBuggify(streams, path, p.buggifyProbability)
 		}
-		f := s.swarmFault(rng, kind)
-		if always { // The profile's main faults start early and repeat.
+	}
+
+	s.focusFaults(streams, p, kinds)
+	if p.calmOdds > 0 && streams.OneIn("calm", p.calmOdds) {
+		s.Faults, s.Buggify = nil, nil
+	}
+}
+
+// focusFaults adds those faults of a profile that have one of the given kinds.
+func (s *Scenario) focusFaults(streams *random.Streams, p Profile, kinds []string) {
+	main := slices.Clone(p.faults)
+	if len(p.oneOf) > 0 {
+		main = append(main, streams.Pick("main fault", p.oneOf))
+	}
+
+	for _, kind := range kinds {
+		rng := faultStream(streams, kind)
+		switch {
+		case slices.Contains(main, kind): // A main fault starts early and repeats.
+			f := s.swarmFault(rng, kind)
 			f.At, f.For = WarmUp+f.At/5, min(f.For+time.Second, 6*time.Second)
 			f.Every = f.For + time.Second + time.Duration(rng.Int64N(int64(3*time.Second)))
+			s.Faults = append(s.Faults, f)
+		case slices.Contains(p.moreFaults, kind) && rng.IntN(4) == 0:
+			s.Faults = append(s.Faults, s.swarmFault(rng, kind))
 		}
-		s.Faults = append(s.Faults, f)
-	}
-
-	if p.calmOdds > 0 && rng.IntN(p.calmOdds) == 0 {
-		s.Faults, s.Buggify = nil, nil
 	}
 }
 

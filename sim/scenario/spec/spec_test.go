@@ -91,7 +91,6 @@ func TestProfileNames(t *testing.T) {
 // TestSwarmIsValid checks that every swarm scenario is valid and deterministic, and that no fault
 // overlaps itself.
 func TestSwarmIsValid(t *testing.T) {
-	kinds := map[string]int{}
 	for seed := range uint64(500) {
 		s := Swarm(seed, nil)
 		if err := s.Check(); err != nil {
@@ -102,24 +101,46 @@ func TestSwarmIsValid(t *testing.T) {
 		}
 
 		for _, f := range s.Faults {
-			kinds[f.Kind]++
 			if f.Every > 0 && f.Every <= f.For {
 				t.Errorf("seed %d: %+v overlaps itself", seed, f)
 			}
 		}
 	}
+}
+
+// TestSwarmCoverage checks that the scenarios cover all operations, and that no fault kind is very
+// rare or in most of them. The rarest are in 1.7%, so it takes many seeds to rule out chance.
+func TestSwarmCoverage(t *testing.T) {
+	const seeds = 8000
+	kinds := map[string]int{}
+	weights := map[string]int{}
+	for seed := range uint64(seeds) {
+		s := Swarm(seed, nil)
+		for name, weight := range s.Mix {
+			weights[name] += weight
+		}
+
+		for _, f := range s.Faults {
+			kinds[f.Kind]++
+		}
+	}
+
+	for _, name := range SwarmOperations() {
+		if weights[name] == 0 {
+			t.Errorf("no seed has the operation %s", name)
+		}
+	}
 
 	for _, kind := range SwarmFaults() {
-		if kinds[kind] < 5 || kinds[kind] > 250 {
-			t.Errorf("%s is in %d swarms of 500", kind, kinds[kind])
+		if kinds[kind] < seeds/100 || kinds[kind] > seeds/2 {
+			t.Errorf("%s is in %d swarms of %d", kind, kinds[kind], seeds)
 		}
 	}
 }
 
-// TestSwarms checks that swarm scenarios are deterministic, survive a round trip through YAML, use
-// only the requested faults, and together cover all operations and faults.
+// TestSwarms checks that swarm scenarios are deterministic, survive a round trip through YAML, and
+// use only the requested faults.
 func TestSwarms(t *testing.T) {
-	seen := map[string]bool{}
 	for seed := range uint64(300) {
 		s := Swarm(seed, nil)
 		if !reflect.DeepEqual(s, Swarm(seed, nil)) {
@@ -140,12 +161,7 @@ func TestSwarms(t *testing.T) {
 			t.Fatalf("seed %d changed in a round trip, %v:\n%s\n%s", seed, err, text, again)
 		}
 
-		for name, weight := range s.Mix {
-			seen["operation "+name] = seen["operation "+name] || weight > 0
-		}
-
 		for _, f := range s.Faults {
-			seen["fault "+f.Kind] = true
 			if f.Every != 0 && f.Every <= f.For {
 				t.Errorf("seed %d: %+v overlaps itself", seed, f)
 			}
@@ -155,18 +171,6 @@ func TestSwarms(t *testing.T) {
 			if f.Kind != "drift" {
 				t.Errorf("seed %d: %+v was not requested", seed, f)
 			}
-		}
-	}
-
-	for _, name := range SwarmOperations() {
-		if !seen["operation "+name] {
-			t.Errorf("no seed has the operation %s", name)
-		}
-	}
-
-	for _, kind := range SwarmFaults() {
-		if !seen["fault "+kind] {
-			t.Errorf("no seed has the fault %s", kind)
 		}
 	}
 }

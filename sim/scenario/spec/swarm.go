@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forebay/forebay/sim/random"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -35,47 +36,54 @@ func SwarmFaults() []string { return FaultNames() }
 // the write types and the given fault kinds (nil means all). The seed also selects a profile, which
 // may narrow the scenario to one area.
 //
-// Swarm uses its own random source, so changes to production code do not affect the scenarios.
-// Adding an operation, a fault kind or a random draw to this package does change them. Saved runs
-// therefore include the text of the scenario, not just the seed.
+// Each operation, fault kind, buggify point, job and group of settings draws from its own stream,
+// so adding one leaves the rest of each scenario unchanged. Changing the draws of one, or the list
+// of profiles, does change the scenarios. Saved runs therefore include the text of the scenario.
 func Swarm(seed uint64, kinds []string) *Scenario {
 	return SwarmOf(seed, kinds, profiles[seed%uint64(len(profiles))])
 }
 
 // SwarmOf is like Swarm with a given profile.
 func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
-	rng := rand.New(rand.NewPCG(seed, 0x5a77))
+	streams := &random.Streams{Seed: seed}
+	faultOdds := namedFaultOdds
 	if kinds == nil {
 		kinds = SwarmFaults()
+		faultOdds = anyFaultOdds
 	}
 
-	s := generalSwarm(seed, rng, kinds)
+	s := generalSwarm(streams, kinds, faultOdds)
 	s.Description = "profile " + p.name
-	if p.configure != nil {
-		s.focus(rng, p, kinds)
+	if p.name != general.name {
+		s.focus(streams, p, kinds)
 	}
-	if rng.IntN(pebbleOdds) == 0 {
+	if streams.OneIn("inode store", pebbleOdds) {
 		s.InodeStore = InodeStorePebble
 	}
 
-	if rng.IntN(3) == 0 { // This includes any policies that the program has registered.
-		pick := func(names []string) string { return names[rng.IntN(len(names))] }
-		s.setConfig("worker.eviction", pick(eviction.Names()))
-		s.setConfig("worker.admission", pick(admission.Names()))
-		s.setConfig("master.placement", pick(placement.Names()))
-		s.setConfig("worker.pack.threshold", pick([]string{"0", "16KiB", "1MiB"}))
+	if streams.OneIn("policies", 3) { // This includes any policies that the program has registered.
+		pick := func(key string, values []string) { s.setConfig(key, streams.Pick(key, values)) }
+		pick("worker.eviction", eviction.Names())
+		pick("worker.admission", admission.Names())
+		pick("master.placement", placement.Names())
+		pick("worker.pack.threshold", []string{"0", "16KiB", "1MiB"})
 	}
 	return s
 }
 
-// One seed in pebbleOdds runs its masters on the Pebble inode store.
-const pebbleOdds = 5
+// Each constant gives the number of seeds of which one has a feature.
+const (
+	pebbleOdds     = 5  // the Pebble inode store
+	anyFaultOdds   = 10 // a certain fault kind, if all kinds are allowed
+	namedFaultOdds = 2  // a fault kind that the caller has named
+)
 
 // generalSwarm generates a random scenario that may use any operation and any of the given fault
 // kinds.
-func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
+func generalSwarm(streams *random.Streams, kinds []string, faultOdds int) *Scenario {
+	rng := streams.Of("cluster")
 	s := &Scenario{
-		Name: fmt.Sprintf("swarm-%d", seed), Masters: 1 + 2*rng.IntN(2), Workers: 1 + rng.IntN(5),
+		Name: fmt.Sprintf("swarm-%d", streams.Seed), Masters: 1 + 2*rng.IntN(2), Workers: 1 + rng.IntN(5),
 		Clients: 2 + rng.IntN(8), Racks: 3, Duration: 30 * time.Second, Settle: SwarmSettle,
 		Traffic: Traffic{Rate: 3 + 7*rng.Float64(), Mix: map[string]int{}},
 		Data: Data{
@@ -88,20 +96,20 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 		s.Masters = 5
 	}
 
-	s.Store.swarm(seed)
-	s.swarmTiming(rng)
-	s.swarmData(rng)
+	s.Store.swarm(streams.Of("under store"))
+	s.swarmTiming(streams.Of("timing"))
+	s.swarmData(streams.Of("data"))
 
 	for _, name := range SwarmOperations() {
 		// Two operations add stores and one is slow to simulate, so only their own profiles have
 		// them.
 		ownProfile := name == "tenants" || name == "snapshot" || name == "broadcast"
-		if !ownProfile && !slices.Contains(LongOperations, name) && rng.IntN(3) > 0 {
-			s.Mix[name] = 1 + rng.IntN(20)
+		if !ownProfile && !slices.Contains(LongOperations, name) {
+			s.swarmOperation(streams, name, 2.0/3, 20)
 		}
 	}
 
-	quiet := rng.IntN(8) == 0 // some guarantees hold only without faults, so test those too
+	quiet := streams.OneIn("quiet", 8) // some guarantees hold only without faults, so test those too
 	if quiet {
 		delete(s.Mix, "overwrite")
 	}
@@ -111,16 +119,14 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 	}
 
 	for _, kind := range kinds {
-		if rng.IntN(2+len(kinds)/5) == 0 {
+		if rng := faultStream(streams, kind); rng.IntN(faultOdds) == 0 {
 			s.Faults = append(s.Faults, s.swarmFault(rng, kind))
 		}
 	}
 
-	if rng.IntN(2) == 0 {
+	if streams.OneIn("buggify", 2) {
 		for _, path := range host.BuggifyPoints() {
-			if rng.IntN(4) == 0 {
-				s.Buggify = append(s.Buggify, path)
-			}
+			s.swarmBuggify(streams, path, 0.25)
 		}
 	}
 
@@ -128,15 +134,35 @@ func generalSwarm(seed uint64, rng *rand.Rand, kinds []string) *Scenario {
 		s.Faults, s.Buggify = nil, nil
 	}
 
-	s.FollowerReads = s.Masters > 1 && rng.IntN(3) == 0
-	if rng.IntN(4) == 0 {
-		s.swarmJobs(rng)
+	s.FollowerReads = s.Masters > 1 && streams.OneIn("follower reads", 3)
+	if streams.OneIn("jobs", 4) {
+		s.swarmJobs(streams)
 	}
-	if rng.IntN(3) == 0 {
-		s.swarmLongOperations(rng)
+	if streams.OneIn("long operations", 3) {
+		s.swarmLongOperations(streams)
 	}
 	return s
 }
+
+// swarmOperation adds an operation with the given probability, and a weight of at most limit.
+func (s *Scenario) swarmOperation(streams *random.Streams, name string, probability float64, limit int) {
+	if rng := operationStream(streams, name); rng.Float64() < probability {
+		s.Mix[name] = 1 + rng.IntN(limit)
+	}
+}
+
+// swarmBuggify enables a buggify point with the given probability.
+func (s *Scenario) swarmBuggify(streams *random.Streams, path string, probability float64) {
+	if streams.Of("buggify "+path).Float64() < probability && !slices.Contains(s.Buggify, path) {
+		s.Buggify = append(s.Buggify, path)
+	}
+}
+
+func operationStream(streams *random.Streams, name string) *rand.Rand {
+	return streams.Of("operation " + name)
+}
+
+func faultStream(streams *random.Streams, kind string) *rand.Rand { return streams.Of("fault " + kind) }
 
 // LongOperations lists the multi-step operations. Only some seeds enable them, because they take so
 // long that few other operations would run.
@@ -149,29 +175,27 @@ var LongOperations = append([]string{
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the
 // metadata cache.
-func (s *Scenario) swarmLongOperations(rng *rand.Rand) {
-	s.MetadataCache = rng.IntN(2) == 0
+func (s *Scenario) swarmLongOperations(streams *random.Streams) {
+	s.MetadataCache = streams.OneIn("metadata cache", 2)
 	for _, name := range LongOperations {
-		if rng.IntN(2) == 0 {
-			s.Mix[name] = 1 + rng.IntN(30)
-		}
+		s.swarmOperation(streams, name, 0.5, 30)
 	}
 }
 
 // swarmJobs adds random jobs on the shared files. It may also add a replication policy, but only if
 // the workers' caches have the default size, which leaves space for the extra replicas.
-func (s *Scenario) swarmJobs(rng *rand.Rand) {
+func (s *Scenario) swarmJobs(streams *random.Streams) {
 	for _, j := range []Job{
 		{Kind: job.Load}, {Kind: job.Free}, {Kind: job.Replicate}, {Kind: job.Consistency},
 		{Kind: job.Copy, Target: "/copy"},
 	} {
-		if rng.IntN(2) == 0 {
+		if rng := streams.Of("job " + j.Kind); rng.IntN(2) == 0 {
 			j.Path, j.At = "/shared", time.Duration(4+rng.IntN(int(s.Duration.Seconds())-10))*time.Second
 			s.Jobs = append(s.Jobs, j)
 		}
 	}
 
-	if s.WorkerCache == 0 && rng.IntN(2) == 0 {
+	if rng := streams.Of("replication policy"); s.WorkerCache == 0 && rng.IntN(2) == 0 {
 		s.Policies = []Policy{{Pattern: "/shared", Replicas: 1 + rng.Int32N(int32(min(s.Workers, 3)))}}
 	}
 }
@@ -182,10 +206,11 @@ func (s *Scenario) SetFaults(seed uint64, kinds []string) {
 	if kinds == nil {
 		kinds = SwarmFaults()
 	}
-	rng := rand.New(rand.NewPCG(seed, 0xfa17))
+
+	streams := &random.Streams{Seed: seed}
 	s.Faults = nil
 	for _, kind := range kinds {
-		s.Faults = append(s.Faults, s.swarmFault(rng, kind))
+		s.Faults = append(s.Faults, s.swarmFault(faultStream(streams, kind), kind))
 	}
 }
 

@@ -35,10 +35,8 @@ var storeConditions = map[string]store.Conditions{
 	"": store.Enforced, "all": store.Enforced, "present": store.MatchPassesMissing, "none": store.Ignored,
 }
 
-// swarm chooses how the store commits. It has its own random source, so that it does not change the
-// rest of a seed's scenario.
-func (u *UnderStore) swarm(seed uint64) {
-	rng := rand.New(rand.NewPCG(seed, 0xc0d17))
+// swarm chooses how the store commits.
+func (u *UnderStore) swarm(rng *rand.Rand) {
 	u.Conditions = []string{"", "", "present", "none"}[rng.IntN(4)]
 	u.LateFingerprints = rng.IntN(4) == 0
 	u.FixedPaths = rng.IntN(4) == 0

@@ -83,6 +83,15 @@ func (d *Workload) check(where string, files int) error {
 	return errors.Join(err, checkMix(where, d.Mix))
 }
 
+// share returns the expected fraction of the operations that have the given name.
+func (d *Workload) share(name string) float64 {
+	total := 0
+	for _, weight := range d.Mix {
+		total += weight
+	}
+	return float64(d.Mix[name]) / float64(total)
+}
+
 // workload returns the workload of a scenario without groups.
 func (s *Scenario) workload() Workload {
 	return Workload{Rate: s.Rate, Batch: s.Batch, Order: s.Order, Hot: s.Hot, Zipf: s.Zipf, Mix: s.Mix}
@@ -120,7 +129,6 @@ func (s *Scenario) checkGroups() error {
 // ClientGroup is the runtime form of a Group.
 type ClientGroup struct {
 	Workload
-	Choices []string // operation names, repeated by weight
 	Clients int
 }
 
@@ -128,8 +136,7 @@ type ClientGroup struct {
 // and rounding errors carry over so that the sizes add up to Clients.
 func (s *Scenario) ClientGroups() []*ClientGroup {
 	if len(s.Groups) == 0 {
-		return []*ClientGroup{{Workload: s.workload(), Choices: ExpandWeights(OperationNames(), s.Mix),
-			Clients: s.Clients}}
+		return []*ClientGroup{{Workload: s.workload(), Clients: s.Clients}}
 	}
 
 	weights, clients := 0, s.Clients
@@ -141,8 +148,7 @@ func (s *Scenario) ClientGroups() []*ClientGroup {
 	for i, g := range s.Groups {
 		n := (clients*g.Weight + weights/2) / weights
 		n = max(1, min(n, clients-(len(s.Groups)-i-1)))
-		all = append(all, &ClientGroup{Workload: g.Workload, Choices: ExpandWeights(OperationNames(), g.Mix),
-			Clients: n})
+		all = append(all, &ClientGroup{Workload: g.Workload, Clients: n})
 		clients, weights = clients-n, weights-g.Weight
 	}
 	return all
@@ -157,8 +163,7 @@ func ExpandWeights(names []string, weights map[string]int) (all []string) {
 	return all
 }
 
-// OperationNames returns the operations that Scenario.Mix may name. Random choices depend on this
-// order, so reordering the list changes what every seed and every saved regression does.
+// OperationNames returns the operations that Scenario.Mix may name.
 func OperationNames() []string {
 	return append([]string{
 		"append", "read-ranges", "chmod", "external-create", "dirtimes", "drain", "free", "denied-access", "job",

@@ -91,13 +91,15 @@ func (a *audience) startReader(n *world.Node, crashed func() bool) {
 	r := &audienceReader{crashed: crashed}
 	a.readers = append(a.readers, r)
 	delay := a.delay()
+	bufferBytes := []int{64 << 10, 300_000, dfs.PageSizeBytes}[a.Rand.IntN(3)]
+	sequential := a.Rand.IntN(2) == 0
 
 	n.Go("broadcast-reader", func() {
 		ctx, cancel := n.WithTimeout(context.Background(), user.OperationTimeout)
 		defer cancel()
 
 		_ = n.Sleep(ctx, delay) // The read fails if ctx has ended.
-		r.err = a.read(ctx, n)
+		r.err = a.read(ctx, n, bufferBytes, sequential)
 		r.done = true
 	})
 }
@@ -108,7 +110,7 @@ func (a *audience) delay() time.Duration {
 }
 
 // read reads and checks the whole file with a new client on n.
-func (a *audience) read(ctx context.Context, n *world.Node) error {
+func (a *audience) read(ctx context.Context, n *world.Node, bufferBytes int, sequential bool) error {
 	c, err := a.Run.Cluster.Client(n)
 	if err != nil {
 		return err
@@ -122,8 +124,7 @@ func (a *audience) read(ctx context.Context, n *world.Node) error {
 	defer func() { _ = f.Close() }()
 
 	check := a.file.NewReader(n.Name())
-	buffer := make([]byte, []int{64 << 10, 300_000, dfs.PageSizeBytes}[n.Rand().IntN(3)])
-	sequential := n.Rand().IntN(2) == 0
+	buffer := make([]byte, bufferBytes)
 	for offset := int64(0); offset < a.file.Content.Size; offset += int64(len(buffer)) {
 		var got int
 		if sequential {

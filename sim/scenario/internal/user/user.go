@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/random"
 	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/trace"
@@ -27,8 +28,8 @@ import (
 // worker lost, so most faults make operations slow without failing them.
 const OperationTimeout = 60 * time.Second
 
-// User is one client of the workload. It runs on its own node and draws all choices from that
-// node's random source.
+// User is one client of the workload. It runs on its own node, and has its own random streams,
+// which production code does not use.
 //
 // It performs one operation at a time, and no other client modifies its files, so every response
 // can be checked against tree.
@@ -42,12 +43,15 @@ type User struct {
 	taken  int // taken counts the shared files picked so far. It is used only with spec.OrderEpochs.
 
 	Client  *client.Client
-	Rand    *rand.Rand
+	Rand    *rand.Rand // the stream of the current kind of operation
 	Tree    oracle.Tree
 	Seq     int // counter for unique names and write numbers
 	Pins    []PinnedFile
 	TTLs    []ExpiringFile
 	DataSet *DataSet // nil until the first epoch
+
+	streams random.Streams
+	turns   []turn // nil until the first call of NextOperation
 
 	Snapshots Script // nil until the first operation on dataset snapshots
 
@@ -80,9 +84,10 @@ func (p *Population) BytesRead() (all, cached int64) {
 
 // New returns a user with an empty group and no client. connect creates the client.
 func New(r *state.State, id int, node *world.Node) *User {
+	rng := r.World.Stream("user on " + node.Name())
 	return &User{
-		Run: r, ID: id, Node: node, Rand: node.Rand(), Group: &spec.ClientGroup{},
-		Tree: oracle.Tree{Log: r.Violations, Client: id},
+		Run: r, ID: id, Node: node, Rand: rng, Group: &spec.ClientGroup{},
+		Tree: oracle.Tree{Log: r.Violations, Client: id}, streams: random.Streams{Seed: rng.Uint64()},
 	}
 }
 
@@ -275,7 +280,7 @@ func (u *User) Pause(n int) time.Duration {
 	if n%batch != 0 {
 		return 0
 	}
-	return workloads.Interarrival(u.Rand, batch, u.Group.Rate)
+	return workloads.Interarrival(u.streams.Of("pauses"), batch, u.Group.Rate)
 }
 
 // PickShared returns the index of the next shared file to access. With spec.OrderEpochs, the n
