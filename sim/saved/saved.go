@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"runtime/debug"
 	"strings"
+	"sync"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -209,7 +210,11 @@ func (r Run) CheckHistory(history string) error {
 
 // Version identifies the running code by its commit or, if the tree was modified or the commit is
 // unknown, by a checksum of the executable. It is never empty.
-func Version() string {
+func Version() string { return version() }
+
+var version = sync.OnceValue(findVersion)
+
+func findVersion() string {
 	if build, ok := debug.ReadBuildInfo(); ok {
 		if commit := commitOf(build.Settings); commit != "" {
 			return commit

@@ -22,6 +22,8 @@ import (
 	"strings"
 	"time"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/forebay/forebay/sim/scenario"
 	"github.com/forebay/forebay/sim/scenario/spec"
 )
@@ -72,7 +74,8 @@ func Shrink(ctx context.Context, s *spec.Scenario, seed uint64, o Options) (*Res
 		return nil, fmt.Errorf("shrink scenario %q with seed %d: %w", s.Name, seed, ErrNoFailure)
 	}
 
-	x := &search{ctx: ctx, o: o, first: first, best: first, runs: 1, seen: map[string]bool{}}
+	x := &search{ctx: ctx, o: o, first: first, runs: 1, seen: map[string]bool{}}
+	x.keep(first)
 	x.logf("seed %d fails with %s: %s", seed, first.Failure.Kind, first.Failure.Message)
 	done := x.rounds()
 	return &Result{First: first, Last: x.best, Runs: x.runs, Done: done}, ctx.Err()
@@ -91,6 +94,7 @@ type search struct {
 	ctx         context.Context
 	o           Options
 	first, best scenario.Outcome
+	bestText    string // the YAML of best.Scenario
 	runs        int
 	seen        map[string]bool
 }
@@ -101,9 +105,9 @@ func (x *search) exhausted() bool { return x.runs >= x.o.Runs || x.ctx.Err() != 
 // try applies change to a copy of the best scenario, and keeps the copy if it fails in the same
 // way. Invalid and previously tried candidates are not run.
 func (x *search) try(change func(s *spec.Scenario)) bool {
-	s := clone(x.best.Scenario)
+	s := x.cloneBest()
 	change(s)
-	if s.Check() != nil || !x.isNew(s) {
+	if !x.isNew(s) || s.Check() != nil {
 		return false
 	}
 
@@ -118,19 +122,28 @@ func (x *search) try(change func(s *spec.Scenario)) bool {
 			if out.Seed != x.best.Seed {
 				clear(x.seen) // Scenarios that passed with the old seed may fail with the new one.
 			}
-			x.best = out
+			x.keep(out)
 			return true
 		}
 	}
 	return false
 }
 
+// keep makes o the best run.
+func (x *search) keep(o scenario.Outcome) {
+	text, err := o.Scenario.Text()
+	if err != nil {
+		panic(fmt.Sprintf("shrink: a scenario that was run cannot be written: %v", err))
+	}
+	x.best = o
+	x.bestText = text
+}
+
 // isNew reports whether s differs from the best scenario and from all earlier candidates, and marks
 // it as seen. It compares YAML, which omits default values.
 func (x *search) isNew(s *spec.Scenario) bool {
 	text, err := s.Text()
-	best, bestErr := x.best.Scenario.Text()
-	if err != nil || bestErr != nil || text == best || x.seen[text] {
+	if err != nil || text == x.bestText || x.seen[text] {
 		return false
 	}
 	x.seen[text] = true
@@ -144,18 +157,13 @@ func (x *search) logf(format string, args ...any) {
 	}
 }
 
-// clone returns a deep copy of s, made by a round trip through YAML so that it covers all keys.
-func clone(s *spec.Scenario) *spec.Scenario {
-	text, err := s.Text()
-	if err != nil {
-		panic(fmt.Sprintf("shrink: a scenario that was run cannot be written: %v", err))
-	}
-	c, err := spec.Parse([]byte(text))
-	if err != nil {
+// cloneBest returns a deep copy of the best scenario. Decoding its YAML covers all keys.
+func (x *search) cloneBest() *spec.Scenario {
+	s := &spec.Scenario{Name: x.best.Scenario.Name}
+	if err := yaml.Unmarshal([]byte(x.bestText), s); err != nil {
 		panic(fmt.Sprintf("shrink: a scenario that was run cannot be read: %v", err))
 	}
-	c.Name = s.Name
-	return c
+	return s
 }
 
 // Summary describes in one sentence how much the scenario shrank and how many runs that took.

@@ -248,9 +248,13 @@ func (s *Scenario) Check() error {
 	}
 
 	_, storeErr := s.Store.Resolve()
-	_, costsErr := s.Costs()
+	if s.Model != "" { // The default model is valid, and slow to parse.
+		_, costsErr := s.Costs()
+		err = errors.Join(err, costsErr)
+	}
+
 	_, configErr := s.Settings()
-	return errors.Join(err, costsErr, configErr, s.checkHardware(),
+	return errors.Join(err, configErr, s.checkHardware(),
 		checkRange("tables.count", s.Tables.Count, 0, maxTables),
 		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
