@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -48,7 +49,9 @@ func storeWithPinnedFile(t *testing.T) (*blockstore.Store, *dfs.FileStatus) {
 }
 
 // TestExtraCopies checks that reported and miscounted extra copies are violations.
-func TestExtraCopies(t *testing.T) {
+func TestExtraCopies(t *testing.T) { testenv.Virtual(t, testExtraCopies) }
+
+func testExtraCopies(t *testing.T) {
 	b, _ := newLog()
 	o := ExtraCopies{b}
 	s, status := storeWithPinnedFile(t)
@@ -68,7 +71,9 @@ func TestExtraCopies(t *testing.T) {
 }
 
 // TestPinsAfterHandover checks that a worker may give up a pinned page only to another worker.
-func TestPinsAfterHandover(t *testing.T) {
+func TestPinsAfterHandover(t *testing.T) { testenv.Virtual(t, testPinsAfterHandover) }
+
+func testPinsAfterHandover(t *testing.T) {
 	intact := func(dfs.FileVersion, int64) bool { return false }
 	for taken, want := range map[bool][]string{true: nil, false: {"the page at 0 of /pinned"}} {
 		b, _ := newLog()

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -32,7 +33,9 @@ func openStore(t *testing.T) *blockstore.Store {
 
 // TestPins checks that an evicted pinned page is reported once, and is not reported after a
 // restart, a disk fault or Untrack.
-func TestPins(t *testing.T) {
+func TestPins(t *testing.T) { testenv.Virtual(t, testPins) }
+
+func testPins(t *testing.T) {
 	const page = dfs.PageSizeBytes
 	status := &dfs.FileStatus{ID: 4, Version: 2, Path: "/pinned", Length: 3*page - 5, BlockSize: 2 * page}
 	ref := &blockstore.Ref{

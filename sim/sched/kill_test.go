@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -482,20 +483,21 @@ func TestDeadlineValues(t *testing.T) {
 }
 
 // TestWatchdogIgnoresProgress checks that the watchdog does not fire while events are executed, and
-// that it exits with the run.
-func TestWatchdogIgnoresProgress(t *testing.T) {
+// that it exits with the run. Package synctest fails a test that leaks a goroutine.
+func TestWatchdogIgnoresProgress(t *testing.T) { synctest.Test(t, testWatchdogIgnoresProgress) }
+
+func testWatchdogIgnoresProgress(t *testing.T) {
 	before, beforeStuck := StuckAfter, onStuck
 	defer func() { StuckAfter, onStuck = before, beforeStuck }()
 
 	StuckAfter = 40 * time.Millisecond
 	reports := make(chan string, 100)
 	onStuck = func(r string) { reports <- r }
-	goroutines := runtime.NumGoroutine()
 	s := New(1)
 	g := s.NewGroup("g")
-	began := time.Now()
 	g.Go("busy", func() {
-		for time.Since(began) < 4*StuckAfter { // the watchdog uses real time
+		for range 8 {
+			time.Sleep(StuckAfter / 2) // The watchdog does not use the simulated clock.
 			_ = s.Sleep(background, time.Second)
 		}
 	})
@@ -508,7 +510,6 @@ func TestWatchdogIgnoresProgress(t *testing.T) {
 	if len(reports) > 0 {
 		t.Errorf("a run that made progress was reported as stuck:\n%.300s", <-reports)
 	}
-	waitForGoroutines(t, goroutines)
 }
 
 // TestStuckInACallback checks the watchdog's report when no task is running.

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -443,9 +444,10 @@ func TestStuck(t *testing.T) {
 }
 
 // TestTeardownLeavesNothing checks that Teardown leaks no goroutines with ten thousand blocked
-// tasks.
-func TestTeardownLeavesNothing(t *testing.T) {
-	before := runtime.NumGoroutine()
+// tasks. Package synctest fails a test that leaks one.
+func TestTeardownLeavesNothing(t *testing.T) { synctest.Test(t, testTeardownLeavesNothing) }
+
+func testTeardownLeavesNothing(t *testing.T) {
 	s := New(1)
 	g := s.NewGroup("n")
 	for i := range 10_000 {
@@ -462,18 +464,6 @@ func TestTeardownLeavesNothing(t *testing.T) {
 	}
 
 	s.Teardown()
-	waitForGoroutines(t, before)
-}
-
-// waitForGoroutines waits until at most before goroutines remain, since coroutines and the watchdog
-// exit asynchronously.
-func waitForGoroutines(t *testing.T, before int) {
-	t.Helper()
-	for deadline := time.Now().Add(5 * time.Second); runtime.NumGoroutine() > before; runtime.Gosched() {
-		if time.Now().After(deadline) {
-			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)
-		}
-	}
 }
 
 // TestRunContinues checks that Run returns at its limit or on Stop, and that the next Run continues

@@ -3,9 +3,9 @@ package world
 import (
 	"errors"
 	"runtime"
-	"sync/atomic"
 	"testing"
 	"time"
+	"weak"
 
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
@@ -76,23 +76,18 @@ func TestRegistrationsCost(t *testing.T) {
 // services in memory.
 func TestCrashedServersAreCollected(t *testing.T) {
 	p := newPair(t, 1)
-	var gone atomic.Bool
 	p.run(func(c testpb.TestServiceClient) {
 		if _, err := c.EmptyCall(background, &testpb.Empty{}); err == nil {
 			t.Error("a call without a deadline succeeded")
 		}
 	})
 
-	runtime.SetFinalizer(p.echo, func(*echoer) { gone.Store(true) })
+	service := weak.Make(p.echo)
 	p.echo = nil
 	p.server.Crash()
+	runtime.GC()
 
-	for range 5 {
-		runtime.GC()
-		time.Sleep(10 * time.Millisecond) // finalizers run in real time
-	}
-
-	if !gone.Load() {
+	if service.Value() != nil {
 		t.Error("the service of a dead process is still in memory")
 	}
 	runtime.KeepAlive(p.w)

@@ -20,11 +20,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
-// This differential test runs the same random RPCs over real gRPC on loopback and over the
-// simulated network, and compares what both endpoints observe. Scripts avoid races: a client
-// cancels only when the server is known to be waiting.
+// This differential test runs the same random RPCs over real gRPC and over the simulated network,
+// and compares what both endpoints observe. Scripts avoid races: a client cancels only when
+// the server is known to be waiting.
 
 // script describes one RPC.
 type script struct {
@@ -254,8 +255,7 @@ func runScript(client, server host.Host, listen string, sc script) (seen, served
 	return ours.lines, theirs.lines, err
 }
 
-// errNotReceived means that the server never received the call, which can happen if a real machine
-// stalls past the deadline.
+// errNotReceived means that the server never received the call.
 var errNotReceived = errors.New("the server did not receive the call within 20 s")
 
 // runClient runs the client side of a script.
@@ -382,21 +382,18 @@ func TestMatchesRealGRPC(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
+	testenv.Virtual(t, testMatchesRealGRPC)
+}
 
+func testMatchesRealGRPC(t *testing.T) {
 	const scripts = 2000
 	scriptsByEnd := map[int]int{}
 	real := host.NewReal()
 	for seed := range uint64(scripts) {
 		sc := randomScript(rand.New(rand.NewPCG(seed, 42)))
 		scriptsByEnd[sc.End]++
-		if sc.End == timedOut && scriptsByEnd[timedOut] > 40 {
-			sc.End = normally // Limit the scripts that time out, because each one waits in real time.
-		}
 
 		wantSeen, wantServed, err := runScript(real, real, "127.0.0.1:0", sc)
-		if sc.End == timedOut && errors.Is(err, errNotReceived) {
-			continue
-		}
 		if err != nil {
 			t.Fatal(err)
 		}
