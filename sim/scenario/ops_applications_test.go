@@ -12,36 +12,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// TestLongOperationsFinish checks that, without faults, every multi-step operation completes with
-// every write type. An operation that always failed early would never reach its later checks.
-func TestLongOperationsFinish(t *testing.T) {
-	for _, kind := range []dfs.WriteType{
-		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough,
-	} {
-		s := &spec.Scenario{
-			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 2 * time.Minute,
-			Traffic: spec.Traffic{Rate: 2, Mix: map[string]int{"write": 1}},
-			Data:    spec.Data{Files: 3, FileSize: 5000, WriteTypes: map[string]int{kind.String(): 1}},
-			Tuning:  spec.Tuning{MetadataCache: true},
-		}
-
-		for _, name := range spec.LongOperations {
-			s.Mix[name] = 1
-		}
-
-		report := mustRun(t, s, 1)
-		for _, name := range spec.LongOperations {
-			if k := report.Kinds[name]; k == nil || k.Failed > 0 {
-				t.Errorf("%v: %s: %+v", kind, name, k)
-			}
-		}
-
-		if len(report.Violations) > 0 {
-			t.Errorf("%v: %v", kind, report.Violations)
-		}
-	}
-}
-
 // TestReadersDetectWrongContent checks that readRanges and walk detect a file with another write's
 // content.
 func TestReadersDetectWrongContent(t *testing.T) {

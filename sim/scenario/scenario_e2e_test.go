@@ -10,18 +10,26 @@ import (
 
 	"github.com/forebay/forebay/sim/scenario/internal/faults"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // TestSweep checks that a short sweep passes, covers the basic operations, is independent of
 // concurrency, and finds an injected violation.
 func TestSweep(t *testing.T) {
-	// Only seeds of the general profile can have every operation, and each leaves out a third.
-	const seeds = 32
+	const seeds = 32 // enough for every profile
 	var told []uint64
 	o := SweepOptions{First: 1, Count: seeds, Jobs: 2}
 	w, err := RunSweep(t.Context(), o, func(one Outcome) { told = append(told, one.Seed) })
 	if err != nil || len(told) != seeds || !slices.IsSorted(told) || len(w.Failed) > 0 {
 		t.Errorf("%v, outcomes %d, failed %v (%s)", err, told, w.Failed, w.First)
+	}
+
+	// The few seeds of the general profile may all leave out an operation, or block it with faults.
+	s := withBasicOperations()
+	report := mustRunInTurn(t, s)
+	w.add(Outcome{Scenario: s, Report: report})
+	if report.ViolationCount > 0 {
+		t.Errorf("violations %q", report.Violations)
 	}
 
 	missed := w.Missed(o)
@@ -65,11 +73,28 @@ func TestSweep(t *testing.T) {
 	}
 }
 
+// withBasicOperations returns a scenario without faults that has each operation of the general
+// profile, except for the long ones.
+func withBasicOperations() *spec.Scenario {
+	s := &spec.Scenario{
+		Name: "basic", Masters: 1, Workers: 2, Clients: 4, Duration: 30 * time.Second, Settle: spec.SwarmSettle,
+		Traffic: spec.Traffic{Rate: 10, Mix: map[string]int{}},
+		Data:    spec.Data{Files: 10, FileSize: 5000, LargeSize: 100 << 10, Registers: 2},
+	}
+
+	others := append([]string{"tenants", "snapshot", "broadcast"}, spec.LongOperations...)
+	for _, name := range spec.SwarmOperations() {
+		if !slices.Contains(others, name) {
+			s.Mix[name] = 1
+		}
+	}
+	return s
+}
+
 // TestFailoverGap checks that the p99 latency of reads and writes stays below one virtual second
 // while leaders crash repeatedly. The latency rises to 1.4 s or more if clients accept the empty
 // worker list of a new leader with which no worker has registered yet.
 func TestFailoverGap(t *testing.T) {
-
 	s, err := spec.Load("leader-death")
 	if err != nil {
 		t.Fatal(err)
@@ -89,6 +114,36 @@ func TestFailoverGap(t *testing.T) {
 			if k := r.Kinds[name]; k.Count-k.Failed < 500 || k.P99 > time.Second {
 				t.Errorf("seed %d: %d of %d %ss succeeded, p99 %v", seed+1, k.Count-k.Failed, k.Count, name, k.P99)
 			}
+		}
+	}
+}
+
+// TestLongOperationsFinish checks that, without faults, every multi-step operation completes with
+// every write type. An operation that always failed early would never reach its later checks.
+func TestLongOperationsFinish(t *testing.T) {
+	for _, kind := range []dfs.WriteType{
+		dfs.WriteMustCache, dfs.WriteCacheThrough, dfs.WriteAsyncThrough, dfs.WriteThrough,
+	} {
+		s := &spec.Scenario{
+			Name: "stories", Masters: 1, Workers: 2, Clients: 4, Racks: 1, Duration: 2 * time.Minute,
+			Traffic: spec.Traffic{Rate: 2, Mix: map[string]int{"write": 1}},
+			Data:    spec.Data{Files: 3, FileSize: 5000, WriteTypes: map[string]int{kind.String(): 1}},
+			Tuning:  spec.Tuning{MetadataCache: true},
+		}
+
+		for _, name := range spec.LongOperations {
+			s.Mix[name] = 1
+		}
+
+		report := mustRunInTurn(t, s)
+		for _, name := range spec.LongOperations {
+			if k := report.Kinds[name]; k == nil || k.Failed > 0 {
+				t.Errorf("%v: %s: %+v", kind, name, k)
+			}
+		}
+
+		if len(report.Violations) > 0 {
+			t.Errorf("%v: %v", kind, report.Violations)
 		}
 	}
 }

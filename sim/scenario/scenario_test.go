@@ -4,15 +4,18 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/sim/scenario/internal/faults"
 	"github.com/forebay/forebay/sim/scenario/internal/state"
+	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/sim/scenario/measure"
 	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/store"
@@ -49,6 +52,25 @@ faults:
 func mustRun(t *testing.T, s *spec.Scenario, seed uint64) *measure.Report {
 	t.Helper()
 	r, err := Run(context.Background(), s, Options{Seed: seed})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// mustRunInTurn is like mustRun, but each user goes round the operations of its mix, whatever their
+// weights. A test can then rely on each operation to run.
+func mustRunInTurn(t *testing.T, s *spec.Scenario) *measure.Report {
+	t.Helper()
+	done := map[*user.User]int{}
+	next := func(u *user.User) string {
+		names := slices.Sorted(maps.Keys(u.Group.Mix))
+		first := u.Number * len(names) / u.Group.Clients
+		done[u]++
+		return names[(first+done[u]-1)%len(names)]
+	}
+
+	r, err := Run(t.Context(), s, Options{Seed: 1, nextOperation: next})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package scenario
 
 import (
@@ -10,10 +12,6 @@ import (
 
 // TestRegressions runs the saved seeds that once found a bug. None may fail.
 func TestRegressions(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
 	files, _ := filepath.Glob("testdata/regressions/*.yaml")
 	if len(files) == 0 {
 		t.Fatal("there are no saved seeds")
