@@ -1,3 +1,5 @@
+//go:build e2e
+
 package cluster
 
 import (
@@ -27,10 +29,6 @@ func (c *lockHolder) lost() bool { return filelock.For(c.cl).Lost(c.by) }
 // same exclusive lock while leaders crash and clients pause. Every program must acquire the lock
 // repeatedly, and a crashed client must lose it.
 func TestExclusiveLockUnderFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
 	for seed := range uint64(3) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
 		b.write(0, 1)
@@ -128,10 +126,6 @@ type heldRange struct {
 // same time. The programs acquire, upgrade and downgrade locks with random timeouts, while leaders
 // crash and a client pauses.
 func TestRangeLocksUnderFaults(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
 	for seed := range uint64(4) {
 		b := newTestCluster(t, seed, Config{Masters: 3, Workers: 1, Racks: 3})
 		b.write(0, 2)

@@ -1,3 +1,5 @@
+//go:build e2e
+
 package cluster
 
 import (
@@ -151,10 +153,6 @@ func (r *bitRotCluster) bits() (n uint64) {
 // across restarts. Persisted files must stay readable. An unpersisted file may be reported as lost
 // if it was corrupted on disk, but not if a bit flipped only during a read.
 func TestBitRot(t *testing.T) {
-	if testing.Short() {
-		t.Skip("slow")
-	}
-
 	for _, kind := range []struct {
 		name   string
 		faults world.DiskFaults
