@@ -151,7 +151,7 @@ func (b *bridge) SetAttr(
 	inner, _ := ufs.As[ufs.AttrSetter](b.Store)
 	for range attempts { // ufs.Retry does not repeat this request after an injected error.
 		b.do(ctx, func(ctx context.Context) { err = inner.SetAttr(ctx, path, mode, owner, group, modTime) })
-		if b.faultless == nil || !dfs.KindOf(err).Retryable() {
+		if b.faultless == nil || !dfs.IsKind(err, dfs.UnderStore) {
 			break
 		}
 	}

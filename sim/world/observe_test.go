@@ -85,6 +85,13 @@ func TestObserver(t *testing.T) {
 			"ended at client, InvalidArgument",
 		}, 1},
 		{"given up", func(p *pair, c testpb.TestServiceClient) {
+			// The handler's timeout starts when the request arrives. A slow request ensures that the
+			// cancellation arrives before it ends.
+			const slow = 10 * time.Millisecond
+			usual := p.w.Net.Topology
+			p.w.Net.Topology = Topology{Rack: slow, Zone: slow, Far: slow}
+			p.w.Sched.After(time.Second/2, func() { p.w.Net.Topology = usual })
+
 			p.echo.delay = time.Minute
 			_ = p.call(c, time.Second)
 			_ = p.client.Sleep(background, time.Second)
