@@ -67,6 +67,8 @@ type Kernel struct {
 
 	backings   map[int32]*Backing
 	backingIDs int32
+
+	keepsCaches bool // disables random evictions; for tests
 }
 
 // New returns a kernel without a daemon. Its background work runs on machine, which must not crash.
@@ -218,7 +220,7 @@ func (k *Kernel) newPID() uint32 {
 	return firstPID + k.pids
 }
 
-// oneIn returns true once in n calls, on average.
-func (k *Kernel) oneIn(n int) bool { return k.machine.Rand().IntN(n) == 0 }
+// evicts returns true once in n calls, on average.
+func (k *Kernel) evicts(n int) bool { return !k.keepsCaches && k.machine.Rand().IntN(n) == 0 }
 
 func wait(e host.Event) { _ = e.Wait(context.Background()) }

@@ -101,6 +101,7 @@ func run(t *testing.T, test func(x *fixture)) {
 	x := &fixture{Kernel: New(machine), t: t, world: w, server: w.NewNode("daemon", world.NodeConfig{})}
 	x.fs = &oneFile{RawFileSystem: fuse.NewDefaultRawFileSystem(), node: 2, data: bytes.Repeat([]byte("a"), 5000)}
 	x.Violated = func(string, ...any) { x.violations++ }
+	x.keepsCaches = true
 	x.Attach(x.server, x.fs)
 
 	finished := false

@@ -53,7 +53,7 @@ func (k *Kernel) lockDirectory(weight int64) (unlock func()) {
 // resolve returns the inode of a name, with a reference that the caller must put.
 func (w walk) resolve(name string) (*inode, error) {
 	k := w.k
-	if d := k.dentries[name]; d != nil && d.inode.refs == 1 && k.oneIn(dentryEvictionOdds) {
+	if d := k.dentries[name]; d != nil && d.inode.refs == 1 && k.evicts(dentryEvictionOdds) {
 		k.dropDentry(name)
 	}
 

@@ -49,7 +49,7 @@ func (n *inode) unlockedPage(index int64) *page {
 // ignored, and the page is then requested on its own.
 func (n *inode) page(f *File, index int64) (*page, error) {
 	p := n.unlockedPage(index)
-	if p != nil && !p.dirty && n.k.oneIn(pageEvictionOdds) {
+	if p != nil && !p.dirty && n.k.evicts(pageEvictionOdds) {
 		delete(n.pages, index)
 	}
 
