@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -107,5 +108,93 @@ func TestBroadcastOfReplacedObject(t *testing.T) {
 	})
 	if r.fromPeers == 0 || r.peerFailures > 0 {
 		t.Error("want a broadcast without failures of peers")
+	}
+}
+
+// TestWorkersBehindFirewalls checks that reads work if workers cannot reach each other, and that
+// the workers report it.
+func TestWorkersBehindFirewalls(t *testing.T) {
+	a := newAudience(t, Config{Workers: 4}, false)
+	for _, from := range a.c.Workers {
+		for _, to := range a.c.Workers {
+			if from != to {
+				a.w.Net.Cut(from.Name(), to.Name())
+			}
+		}
+	}
+
+	for range 6 {
+		a.publish(8 << 20)
+		a.load(4, nil)
+		a.advance(45 * time.Second)
+	}
+
+	var problems []string
+	for i := range a.c.Workers {
+		problems = append(problems, a.c.Worker(i).Problems()...)
+	}
+	if !strings.Contains(strings.Join(problems, "\n"), "let the workers reach each other") {
+		t.Errorf("the problems are %q", problems)
+	}
+}
+
+// TestBroadcastAfterRelaysVanish has workers join a chain whose relays have all stopped responding,
+// before and after the leader has declared them lost.
+func TestBroadcastAfterRelaysVanish(t *testing.T) {
+	const early = 11
+	for delay, within := range map[time.Duration]time.Duration{0: 10 * time.Second, 45 * time.Second: time.Second} {
+		a := newAudience(t, Config{Workers: early + 3}, true)
+		a.publish(128 << 20)
+		a.size = 6 << 20
+
+		var root int
+		a.load(early, func() {
+			a.advance(time.Second)
+			root = a.senders(true)[0]
+		})
+		for i, n := range a.c.Workers[:early] {
+			if i != root {
+				n.Pause()
+			}
+		}
+
+		a.advance(delay)
+		a.nodes, a.clients = a.nodes[early:], a.clients[early:]
+		if r := a.load(3, nil); r.slowest > within || r.fromPeers == 0 {
+			t.Errorf("after %v: want a broadcast within %v", delay, within)
+		}
+	}
+}
+
+// TestBroadcastInFullCaches checks that a model gets into caches full of idle data, and that its
+// extra copies leave first once it is no longer read.
+func TestBroadcastInFullCaches(t *testing.T) {
+	const workers = 4
+	a := newAudience(t, Config{Workers: workers, WorkerBytes: 32 << 20}, true)
+	fill := func(files int) {
+		for range files {
+			a.publish(2 << 20)
+			a.step("fill", func(ctx context.Context) error {
+				_, err := a.client.ReadFile(ctx, a.path)
+				return err
+			})
+		}
+	}
+
+	fill(90)
+	a.advance(2 * time.Minute)
+	a.dir = "models/"
+	a.publish(10 << 20)
+	first, second := a.load(workers, nil), a.load(workers, nil)
+	if first.store != 1 || second.store+second.fromPeers > 0 {
+		t.Error("want one copy from the store, which all workers keep")
+	}
+
+	a.advance(time.Minute)
+	fill(30)
+	for i := range workers {
+		if extra := a.c.Worker(i).Store().Counters.ExtraBytes.Load(); extra > 0 {
+			t.Errorf("worker %d still has %d bytes of extra copies", i, extra)
+		}
 	}
 }

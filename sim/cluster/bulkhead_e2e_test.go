@@ -97,3 +97,18 @@ func TestHungStoreSparesJobs(t *testing.T) {
 		})
 	}
 }
+
+// TestHungStoreSparesPlans checks that a plan fetches ahead while the fetches of another hang.
+func TestHungStoreSparesPlans(t *testing.T) {
+	onTwoStores(t, func(ctx context.Context, s *twoStores) {
+		s.stall(true)
+		s.announce(ctx, s.hungPaths)
+		s.check(s.node.Sleep(ctx, time.Second))
+
+		const files = 200
+		_, fetched := s.measure(ctx, func() { s.announce(ctx, s.shuffle()[:files]) })
+		if want := files * trainingSet.Size; fetched != want {
+			t.Errorf("the plan fetched %d bytes, want %d", fetched, want)
+		}
+	})
+}

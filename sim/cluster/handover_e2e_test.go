@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"testing"
@@ -92,5 +93,48 @@ func TestHandoverAfterChanges(t *testing.T) {
 				b.wantSettled()
 			})
 		}
+	}
+}
+
+// TestHandoverUnderReads grows a cluster from three workers to six and back, while a client reads
+// half of the files.
+func TestHandoverUnderReads(t *testing.T) {
+	for _, leaving := range [][]int{{3, 4, 5}, {0, 1, 2}, {0, 2, 4}} {
+		b := newWarmCluster(t, 3, Config{Workers: 6})
+		stop := false
+		b.n.Go("reader", func() {
+			for i := 0; !stop; i = (i + 2) % warmFiles {
+				got, err := b.client.ReadFile(context.Background(), string(name(i)))
+				if err != nil || !bytes.Equal(got, data(i)) {
+					t.Errorf("%s: %d bytes, %v", name(i), len(got), err)
+				}
+				_ = b.n.Sleep(context.Background(), 20*time.Millisecond)
+			}
+		})
+
+		b.join(3, 4, 5)
+		b.advance(settleTime)
+		b.wantCopies(warmBlocks, 0)
+		b.retire(leaving...)
+		stop = true
+
+		b.advance(40 * time.Second)
+		b.wantCopies(warmBlocks, 0)
+		b.wantSettled()
+	}
+}
+
+// TestHandoverFromIsolatedWorker checks that the time to give up does not grow with the cluster.
+func TestHandoverFromIsolatedWorker(t *testing.T) {
+	b := newWarmCluster(t, 1, Config{Workers: 25})
+	for i := 1; i < len(b.c.Workers); i++ {
+		b.w.Net.Partition([]string{"w1"}, []string{b.c.Workers[i].Name()})
+		b.join(i)
+	}
+
+	b.decommission(b.c.WorkerAddress(0))
+	b.advance(10 * time.Minute)
+	if skipped := b.retire(0); skipped != warmBlocks {
+		t.Errorf("%d blocks were skipped, want %d", skipped, warmBlocks)
 	}
 }

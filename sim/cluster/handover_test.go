@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -161,34 +160,6 @@ func (b warmCluster) replaceLeader() {
 	leader := b.c.Leader()
 	b.c.CrashMaster(leader)
 	b.restart(leader)
-}
-
-// TestHandoverUnderReads grows a cluster from three workers to six and back, while a client reads
-// half of the files.
-func TestHandoverUnderReads(t *testing.T) {
-	for _, leaving := range [][]int{{3, 4, 5}, {0, 1, 2}, {0, 2, 4}} {
-		b := newWarmCluster(t, 3, Config{Workers: 6})
-		stop := false
-		b.n.Go("reader", func() {
-			for i := 0; !stop; i = (i + 2) % warmFiles {
-				got, err := b.client.ReadFile(context.Background(), string(name(i)))
-				if err != nil || !bytes.Equal(got, data(i)) {
-					t.Errorf("%s: %d bytes, %v", name(i), len(got), err)
-				}
-				_ = b.n.Sleep(context.Background(), 20*time.Millisecond)
-			}
-		})
-
-		b.join(3, 4, 5)
-		b.advance(settleTime)
-		b.wantCopies(warmBlocks, 0)
-		b.retire(leaving...)
-		stop = true
-
-		b.advance(40 * time.Second)
-		b.wantCopies(warmBlocks, 0)
-		b.wantSettled()
-	}
 }
 
 // TestHandoverIsNotNeededInStableCluster checks that a miss involves no peer in a new cluster, or
@@ -411,21 +382,6 @@ func TestHandoverOfRemovedFile(t *testing.T) {
 	b.w.Net.HealAll()
 	b.advance(time.Minute)
 	b.wantCopies(warmFiles, 0)
-}
-
-// TestHandoverFromIsolatedWorker checks that the time to give up does not grow with the cluster.
-func TestHandoverFromIsolatedWorker(t *testing.T) {
-	b := newWarmCluster(t, 1, Config{Workers: 25})
-	for i := 1; i < len(b.c.Workers); i++ {
-		b.w.Net.Partition([]string{"w1"}, []string{b.c.Workers[i].Name()})
-		b.join(i)
-	}
-
-	b.decommission(b.c.WorkerAddress(0))
-	b.advance(10 * time.Minute)
-	if skipped := b.retire(0); skipped != warmBlocks {
-		t.Errorf("%d blocks were skipped, want %d", skipped, warmBlocks)
-	}
 }
 
 // TestHandoverOfPinnedStrays checks that reads from workers other than the root leave no second

@@ -120,3 +120,71 @@ func TestJobsSurvive(t *testing.T) {
 		})
 	}
 }
+
+// TestJobRateLimitIsGlobal checks that a job's rate limits apply to the sum over all workers, even
+// across a failover, and that the job runs nearly as fast as the limits allow.
+func TestJobRateLimitIsGlobal(t *testing.T) {
+	const files, size, rate = 400, 1 << 17, 5 << 17
+	for _, test := range []struct {
+		spec    *proto.JobSpec
+		seconds int
+	}{
+		{&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MaxRate: rate}, files * size / rate},
+		{&proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}, MaxRequests: 5}, files / 5},
+	} {
+		b := newTestCluster(t, 3, Config{Masters: 3, Workers: 4, Jobs: true})
+		if err := b.c.Store.Declare(store.Dataset{
+			Dir: "data/%04d", File: "f%06d", Files: files, PerDir: 50, Size: size,
+		}); err != nil {
+			t.Fatal(err)
+		}
+
+		var id uint64
+		b.step("submit", func(ctx context.Context) error {
+			j, err := admin.For(b.client).SubmitJob(ctx, test.spec)
+			id = j.GetId()
+			return err
+		})
+
+		fetched := func() (bytes int64) {
+			for i := range b.c.Workers {
+				bytes += b.c.Worker(i).Fetcher().Counters.BytesFetched.Load()
+			}
+			return bytes
+		}
+
+		began := b.w.Sched.Elapsed()
+		last := int64(0)
+		peak := int64(0)
+		limit := int64(rate)
+		if test.spec.MaxRate == 0 {
+			limit = int64(test.spec.MaxRequests) * size
+		}
+
+		for second := 0; fetched() < files*size; second++ {
+			b.advance(10 * time.Second)
+			now := fetched()
+			peak, last = max(peak, now-last), now
+
+			if second == 1 {
+				leader := b.c.Leader()
+				b.c.CrashMaster(leader)
+				b.restart(leader)
+			}
+
+			if second > 60 {
+				t.Fatalf("%v: %d bytes after %v", test.spec, now, b.w.Sched.Elapsed()-began)
+			}
+		}
+
+		took := b.w.Sched.Elapsed() - began
+		if peak > 13*limit || took > time.Duration(test.seconds*3/2+20)*time.Second {
+			t.Errorf("%v: peak of %d bytes per 10 s, total time %v; want %d bytes, %d s",
+				test.spec, peak, took, 10*limit, test.seconds)
+		}
+
+		if j := b.waitForJob(id); j.State != proto.JobState_JOB_DONE || j.Counts.Done != files {
+			t.Errorf("job = %v, want it done", j)
+		}
+	}
+}

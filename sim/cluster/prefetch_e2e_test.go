@@ -77,3 +77,16 @@ func TestReadahead(t *testing.T) {
 		}
 	})
 }
+
+// TestTreePrefetch checks that what is prefetched stays in proportion to what is read.
+func TestTreePrefetch(t *testing.T) {
+	all := trainingSet.Files
+	for reads, limit := range map[int]int{10: 10, all / 100: all / 10, all: all} {
+		onSlowStore(t, 1<<30, func(ctx context.Context, s *slowStore) {
+			if speedup, fetched := s.epoch(ctx, s.shuffle()[:reads]); fetched > limit || (reads == all && speedup < 3) {
+				t.Errorf("%d reads: want at most %d files fetched, and a whole epoch at 3 times the direct rate",
+					reads, limit)
+			}
+		})
+	}
+}

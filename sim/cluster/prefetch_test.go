@@ -108,19 +108,6 @@ func (s *slowStore) epoch(ctx context.Context, names []string) (speedup float64,
 	return speedup, fetched
 }
 
-// TestTreePrefetch checks that what is prefetched stays in proportion to what is read.
-func TestTreePrefetch(t *testing.T) {
-	all := trainingSet.Files
-	for reads, limit := range map[int]int{10: 10, all / 100: all / 10, all: all} {
-		onSlowStore(t, 1<<30, func(ctx context.Context, s *slowStore) {
-			if speedup, fetched := s.epoch(ctx, s.shuffle()[:reads]); fetched > limit || (reads == all && speedup < 3) {
-				t.Errorf("%d reads: want at most %d files fetched, and a whole epoch at 3 times the direct rate",
-					reads, limit)
-			}
-		})
-	}
-}
-
 // beladyHits returns the hits of a cache for the given number of files that evicts the file that is
 // needed last.
 func beladyHits(trace []string, capacity int) (hits int) {

@@ -107,3 +107,25 @@ func TestHotFilesSurviveScan(t *testing.T) {
 		})
 	}
 }
+
+// TestGuaranteeSurvivesScan has one team reread its data while another scans three times the cache.
+// The data is too large to count as hot, so the control without a guarantee must lose it.
+func TestGuaranteeSurvivesScan(t *testing.T) {
+	for _, guaranteed := range []float64{90, 0} {
+		onTeams(t, Config{Workers: 2}, func(s teams) {
+			own, other := s.files("a", 150, shareFileBytes), s.files("b", 720, shareFileBytes)
+			s.setShare("/a", guaranteed, 100)
+			s.read(own)
+
+			hits := 0
+			s.together(s.ctx, func() { s.read(other) }, func() {
+				hits = slowJob.run(s.ctx, s.slowStore, append(s.shuffled(own), s.shuffled(own)...))
+			})
+
+			t.Logf("with a guarantee of %v%%, the hit ratio is %d%%", guaranteed, hits)
+			if (hits > 95) != (guaranteed > 0) {
+				t.Error("want more than 95% with the guarantee, and only with it")
+			}
+		})
+	}
+}

@@ -102,3 +102,46 @@ func TestPrefetchSparesDataInUse(t *testing.T) {
 		})
 	}
 }
+
+// TestPrefetchDisplacesIdleData reads a data set of many small directories on a cache that is full
+// of idle data, except for a few hot files in the same directories.
+func TestPrefetchDisplacesIdleData(t *testing.T) {
+	onCacheFor(t, 1400, func(ctx context.Context, s *slowStore) {
+		old, train := s.declare(ctx, "old", 1, 1600), s.declare(ctx, "new", 40, 30)
+		epochJob{readers: 64}.run(ctx, s, old)
+
+		hot := old[:20]
+		slowJob.run(ctx, s, slices.Repeat(hot, 25))
+		s.together(ctx,
+			func() { s.expect(ctx, "hot files", slowJob, slices.Repeat(hot, 3), 100, len(train)) },
+			func() { s.expect(ctx, "first epoch", fastJob, s.shuffled(train), 70, len(train)) })
+		s.expect(ctx, "second epoch", fastJob, s.shuffled(train), 100, 0)
+	})
+}
+
+// TestTwoPlans checks that two jobs that read the same files in different orders do not advance
+// each other's plans.
+func TestTwoPlans(t *testing.T) {
+	onCacheFor(t, 1000, func(ctx context.Context, s *slowStore) {
+		paths := s.declare(ctx, "planned", 2000, 1)
+		first, second := s.announce(ctx, s.shuffled(paths)), s.announce(ctx, s.shuffled(paths))
+		loader := epochJob{readers: 1, think: 20 * time.Millisecond}
+		s.together(ctx,
+			func() { s.expect(ctx, "one job", loader, first, 90, 2400) },
+			func() { s.expect(ctx, "the other", loader, second, 90, 2400) })
+	})
+}
+
+// TestPlanSparesDataInUse checks that a plan reuses the space of the files that it has read,
+// instead of displacing another job's files, and that a job may start in the middle of its plan.
+func TestPlanSparesDataInUse(t *testing.T) {
+	onCacheFor(t, 1000, func(ctx context.Context, s *slowStore) {
+		used, paths := s.declare(ctx, "used", 1, 700), s.declare(ctx, "planned", 2000, 1)
+		fastJob.run(ctx, s, used)
+
+		loaders := epochJob{readers: 2, batch: 16, batched: true, think: 5 * time.Millisecond}
+		firstWindow := int(cacheFor(1000)/16/sampleBytes) + 1 // is fetched before the job's first read
+		s.expect(ctx, "the plan", loaders, s.announce(ctx, s.shuffled(paths))[800:], 90, 1200+firstWindow)
+		s.expect(ctx, "the other job", fastJob, used, 100, 0)
+	})
+}
