@@ -86,6 +86,9 @@ fmt: $(BIN)/style ## Fix the layout of the code as make lint wants it.
 docs: ## Regenerate docs/reference.
 	$(GO) test -count=1 ./docs -update
 
+costs: ## Rewrite the cells of docs/reference/costs.md that have changed. Needs root and /dev/fuse.
+	CI=true $(GO) test -count=1 -timeout 30m -v -tags e2e ./bench/costs -update
+
 proto: $(PROTOGEN) ## Regenerate the Go code of the protocol, and its description for Python.
 	$(BIN)/protogen system/proto $(BIN)
 	mv system/proto/forebay.binpb $(PYTHON_SDK)
