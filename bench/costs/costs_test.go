@@ -136,6 +136,9 @@ type measurement struct {
 	fs       fileSystem
 	recorded [columns]float64
 	samples  map[int][]counts // by the size of the file
+
+	taken   int           // the number of samples
+	elapsed time.Duration // in all samples together
 }
 
 // prepare makes the files for one round, and returns their paths by size.
@@ -167,6 +170,8 @@ func (m *measurement) sample(c *cluster, path string, sizeBytes int, pause time.
 		delete(cost, item{allocations, "mount"})
 	}
 	m.samples[sizeBytes] = append(m.samples[sizeBytes], cost)
+	m.taken++
+	m.elapsed += elapsed
 }
 
 // cost returns the row's cost, without the allocations of the measurement itself.
@@ -205,15 +210,23 @@ func (m *measurement) tolerance(of column) float64 {
 	case recorded == 0:
 		return 0
 	case of == allocations && m.large: // Extrapolation multiplies the noise by about twenty.
-		return max(0.3*recorded, 10_000)
+		const samplesPerGiB = 1 << 30 / ((shorterBytes + longerBytes) / 2)
+		return max(0.25*recorded, 10_000) + samplesPerGiB*m.periodicAllocations()
 	case of == allocations:
-		return max(0.1*recorded, 25)
+		return max(0.1*recorded, 25) + m.periodicAllocations()
 	case of == diskBytes: // The journal's numbers get longer as the test runs.
 		return 0.1 * recorded
 	case m.large:
 		return 0.05 * recorded
 	}
 	return 0
+}
+
+// periodicAllocations estimates what periodic work allocates during an average sample. That is
+// next to nothing for a small file on a quiet machine. On a slow one, no sample may be free of it.
+func (m *measurement) periodicAllocations() float64 {
+	rate, _ := idlePerSecond.total(allocations)
+	return rate * m.elapsed.Seconds() / float64(m.taken)
 }
 
 // report fails the test for each cell that has changed. With -update, it records them instead.
