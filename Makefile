@@ -152,24 +152,25 @@ test-tutorial: ## Follow docs/guide/own-policy.md in a new module.
 
 ##@ Tests that need other programs
 
-# The detector slows code tenfold, so this omits the servers' long tests and FUSE's tests of the e2e tier. The gateways'
+# The detector slows code tenfold, so this omits the long tests of the servers and of FUSE. The gateways'
 # tests start servers that have the detector too. Every process writes its reports to RACES, which must stay empty.
+LONG_FUSE := ^(TestPosixRandom.*|TestLargeRandomOperations|TestResumed)$$
 RACES := $(BIN)/races
 RACE   = CGO_ENABLED=1 GORACE='log_path=$(RACES)/race atexit_sleep_ms=0' \
   $(GOTEST) -count=1 -race $(TESTFLAGS)
 test-race: $(BIN)/gotestsum ## Run the servers, the client, the journal, the gateways and kernel mounts under the race detector. Needs a C compiler.
 	rm -rf $(RACES) && mkdir $(RACES)
 	code=0; \
-	  $(RACE) -tags pebblegozstd -short $(addprefix ./system/,master/... worker/... client/... job/... host/... rpc ufs ufs/drivers) || code=1; \
-	  $(RACE) -tags pebblegozstd,e2e -skip "$$(.ci/tagged e2e tests fuse)" ./fuse/... ./system/journal/... ./system/gateway/... || code=1; \
+	  $(RACE) -tags pebblegozstd,e2e -short $(addprefix ./system/,master/... worker/... client/... job/... host/... rpc ufs ufs/drivers) || code=1; \
+	  $(RACE) -tags pebblegozstd,e2e -skip '$(LONG_FUSE)' ./fuse/... ./system/journal/... ./system/gateway/... || code=1; \
 	  ! grep -rh '' $(RACES) && exit $$code
 
 CONCURRENT := fuse $(addprefix system/,gateway client job worker/blockstore worker/internal master/internal)
 test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker and the journal, and elsewhere for the tests that start goroutines.
 	rm -rf $(RACES) && mkdir $(RACES)
 	code=0; \
-	  $(RACE) -tags pebblegozstd -short $(addprefix ./system/,journal/raftjournal master worker rpc host/...) || code=1; \
-	  $(RACE) -tags pebblegozstd,e2e -run "$$(.ci/concurrent $(CONCURRENT))" -skip "$$(.ci/tagged e2e tests fuse)" $(CONCURRENT:%=./%/...) || code=1; \
+	  $(RACE) -tags pebblegozstd,e2e -short $(addprefix ./system/,journal/raftjournal master worker rpc host/...) || code=1; \
+	  $(RACE) -tags pebblegozstd,e2e -run "$$(.ci/concurrent $(CONCURRENT))" -skip '$(LONG_FUSE)' $(CONCURRENT:%=./%/...) || code=1; \
 	  ! grep -rh '' $(RACES) && exit $$code
 
 INTEGRATION := $(addprefix test-,python s3 programs minio snapshots ufs huggingface webhdfs rest web java spark trino security metrics \

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/mem"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -183,7 +184,7 @@ func TestConformance(t *testing.T) {
 		{"without conditions", Model{Conditions: Ignored}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			ufstest.Run(t, func(t *testing.T) ufs.Store {
+			ufstest.RunWith(t, testenv.RunVirtual, func(t *testing.T) ufs.Store {
 				w := world.New(5)
 				t.Cleanup(w.Close)
 

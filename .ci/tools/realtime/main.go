@@ -2,7 +2,7 @@
 // on the machine's speed or state:
 //
 //   - They use the clock and the network only in virtual time: see testenv.Virtual.
-//   - They bind no port of the kernel, start no process and mount nothing, except for one smoke test.
+//   - They bind no real port, start no process and mount nothing, except for one smoke test.
 //
 // It follows references from each test through test files and test support packages. It does not
 // follow them into production code, whose ways to the machine are listed in rules.go.

@@ -34,6 +34,9 @@ func suite(t *testing.T, run func(*testing.T, string, func(*testing.T))) { run(t
 func TestPure(t *testing.T) { wait := clock.Second; _ = wait; recurse(); testenv.NewServer() }
 func TestVirtual(t *testing.T) { testenv.Virtual(t, wait) }
 func TestSuite(t *testing.T) { suite(t, testenv.RunVirtual) }
+func TestTable(t *testing.T) {
+	for name, test := range map[string]func(*testing.T){"": wait} { testenv.RunVirtual(t, name, test) }
+}
 func BenchmarkClock(*testing.B) { clock.Now() }
 
 func TestHelper(t *testing.T) { t.Run("", wait) }
@@ -67,6 +70,7 @@ func TestCheck(t *testing.T) {
 	for _, p := range problems {
 		got = append(got, strings.Split(p, ": ")[1])
 	}
+
 	want := []string{
 		"TestHelper uses wait > time.Sleep",
 		"TestSupport uses Until > time.Sleep",

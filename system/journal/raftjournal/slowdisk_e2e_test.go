@@ -16,8 +16,8 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// These tests need real time. Raft and its log hold mutexes while they sync, and virtual time stands
-// still while a goroutine waits for one.
+// These tests need real time. Raft and its log hold mutexes while they sync, and virtual time
+// stands still while a goroutine waits for one.
 
 // startOnSlowDisks starts three members whose syncs each take delay nanoseconds.
 func startOnSlowDisks(t *testing.T, tune func(*Config)) (c *cluster, delay *atomic.Int64) {
