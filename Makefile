@@ -22,11 +22,11 @@ export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false
 # The linter's cached results hold absolute paths. In a second checkout they would bypass its exclusions.
 export GOLANGCI_LINT_CACHE := $(BIN)/golangci-cache
 
-# The compiler spends a quarter of its time on garbage collection, unless it may use more memory.
+# The compiler, the linker and the tests spend much of their time on garbage collection, unless they may use more memory.
 FAST_GC := GOGC=400 GOMEMLIMIT=1GiB
 
-# GOTEST runs go test, and records the time of each test for make test-times. Tests in real time mostly
-# wait, so WAITING runs more of them at once than a small machine has cores.
+# GOTEST runs go test, and records the time of each test for make test-times. Tests wait for disks and
+# processes, so WAITING runs more of them at once than a small machine has cores.
 GOTEST  = $(BIN)/gotestsum --format pkgname --format-hide-empty-pkg --jsonfile $(BIN)/$@.json -- -timeout 30m
 WAITING := -p 3 -parallel 4
 
@@ -56,7 +56,7 @@ demo: build ## Train from a slow store with and without Forebay, and then kill t
 	$(LAB) demo --out $(BIN)/demo
 
 test: $(BIN)/gotestsum ## Run the tests in virtual time, and a smoke test of the binary. Skips unchanged packages.
-	$(GOTEST) -skip '^Example' ./...
+	$(FAST_GC) $(GOTEST) $(WAITING) -skip '^Example' ./...
 
 clean: ## Remove the binaries and installed tools.
 	rm -rf $(BIN)

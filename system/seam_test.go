@@ -35,7 +35,7 @@ var forbidden = map[string][]string{
 	module + "system/host/sockets": {"*"},
 }
 
-// exempt lists the packages that may bypass package host, with the reason.
+// exempt lists the packages and files that may bypass package host, with the reason.
 var exempt = map[string]string{
 	"system/host":         "it implements the interface",
 	"system/host/trust":   "it checks the real disk before the interface is used",
@@ -43,32 +43,33 @@ var exempt = map[string]string{
 	"system/host/sockets": "it implements the interface",
 	"system/journal/raftjournal": "hashicorp/raft uses its own clock, goroutines and network; the simulator " +
 		"replaces it",
-	"system/ufs/local":          "it wraps the local file system",
-	"system/ufs/s3":             "it wraps minio-go, which manages its own connections",
-	"system/ufs/azure":          "it wraps Microsoft's SDK",
-	"system/ufs/gcs":            "it wraps Google's client",
-	"system/ufs/swift":          "it wraps ncw/swift",
-	"system/ufs/hf":             "it uses net/http, and reads the user's token file",
-	"system/ufs/hdfs":           "it wraps colinmarc/hdfs",
-	"system/ufs/drivers":        "it reads the files that the options of those drivers refer to",
-	"fuse":                      "it connects a file system to the real kernel",
-	"fuse/csi":                  "it runs real mounts",
-	"fuse/supervisor":           "it runs real processes",
-	"fuse/internal/server":      "it serves the real kernel",
-	"fuse/internal/mountpoint":  "it examines real mounts",
-	"fuse/internal/passthrough": "it registers real files with the kernel",
-	"fuse/internal/kernelcache": "it runs only under a real supervisor",
-	"fuse/internal/identity":    "it looks up this machine's users and processes",
-	"fuse/internal/signals":     "it reads the signals of real processes",
-	"fuse/internal/interrupt":   "it watches the signals of real processes",
-	"system/gateway":            "it serves HTTP with outside libraries, on top of the public client",
-	"system/security/transport": "it secures real connections, which the simulator replaces",
-	"system/security/pki":       "it creates real keys and certificate files",
-	"system/security/oidc":      "it wraps go-oidc",
-	"system/config":             "configuration is read from files and the environment before there is a host",
-	"system/metrics":            "its HTTP server is not simulated",
-	"system/proto":              "generated",
-	"system/node":               "it handles signals, lock files and HTTP for real processes",
+	"system/ufs/local":               "it wraps the local file system",
+	"system/ufs/s3":                  "it wraps minio-go, which manages its own connections",
+	"system/ufs/objectstore/http.go": "it creates the HTTP transports of the drivers",
+	"system/ufs/azure":               "it wraps Microsoft's SDK",
+	"system/ufs/gcs":                 "it wraps Google's client",
+	"system/ufs/swift":               "it wraps ncw/swift",
+	"system/ufs/hf":                  "it uses net/http, and reads the user's token file",
+	"system/ufs/hdfs":                "it wraps colinmarc/hdfs",
+	"system/ufs/drivers":             "it reads the files that the options of those drivers refer to",
+	"fuse":                           "it connects a file system to the real kernel",
+	"fuse/csi":                       "it runs real mounts",
+	"fuse/supervisor":                "it runs real processes",
+	"fuse/internal/server":           "it serves the real kernel",
+	"fuse/internal/mountpoint":       "it examines real mounts",
+	"fuse/internal/passthrough":      "it registers real files with the kernel",
+	"fuse/internal/kernelcache":      "it runs only under a real supervisor",
+	"fuse/internal/identity":         "it looks up this machine's users and processes",
+	"fuse/internal/signals":          "it reads the signals of real processes",
+	"fuse/internal/interrupt":        "it watches the signals of real processes",
+	"system/gateway":                 "it serves HTTP with outside libraries, on top of the public client",
+	"system/security/transport":      "it secures real connections, which the simulator replaces",
+	"system/security/pki":            "it creates real keys and certificate files",
+	"system/security/oidc":           "it wraps go-oidc",
+	"system/config":                  "configuration is read from files and the environment before there is a host",
+	"system/metrics":                 "its HTTP server is not simulated",
+	"system/proto":                   "generated",
+	"system/node":                    "it handles signals, lock files and HTTP for real processes",
 }
 
 func isExempt(pkg string) bool {
@@ -102,7 +103,7 @@ func TestSeam(t *testing.T) {
 
 			pkg := strings.TrimPrefix(filepath.ToSlash(filepath.Join("system", filepath.Dir(path))), "../")
 			if d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") ||
-				isExempt(pkg) || testOnly(pkg) {
+				isExempt(pkg) || isExempt(pkg+"/"+d.Name()) || testOnly(pkg) {
 				return nil
 			}
 

@@ -85,8 +85,8 @@ func TestObserver(t *testing.T) {
 			"ended at client, InvalidArgument",
 		}, 1},
 		{"given up", func(p *pair, c testpb.TestServiceClient) {
-			// The handler's timeout starts when the request arrives. A slow request ensures that the
-			// cancellation arrives before it ends.
+			// The handler's timeout starts when the request arrives. A slow request ensures that
+			// the cancellation arrives before it ends.
 			const slow = 10 * time.Millisecond
 			usual := p.w.Net.Topology
 			p.w.Net.Topology = Topology{Rack: slow, Zone: slow, Far: slow}
