@@ -6,7 +6,9 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,12 +32,26 @@ const leakPanic = "main bubble goroutine has exited"
 // Pebble and other libraries leak some after injected faults.
 func Virtual(t *testing.T, test func(*testing.T)) {
 	t.Helper()
+	oneAtATime.Lock()
+	defer oneAtATime.Unlock()
+	defer emptyPools()
+
 	defer func() {
 		if cause := recover(); cause != nil && !strings.Contains(fmt.Sprint(cause), leakPanic) {
 			panic(cause)
 		}
 	}()
 	synctest.Test(t, test)
+}
+
+// oneAtATime keeps parallel tests from sharing pooled objects: see emptyPools.
+var oneAtATime sync.Mutex
+
+// emptyPools empties every sync.Pool, which takes two collections. Pebble pools objects with
+// channels, and the use of a channel after its virtual time has ended is a fatal error.
+func emptyPools() {
+	runtime.GC()
+	runtime.GC()
 }
 
 // RunVirtual is like t.Run, but runs the subtest as Virtual does.

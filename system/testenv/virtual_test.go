@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -36,6 +37,18 @@ func connect(t *testing.T) (client, server net.Conn) {
 
 func TestLeakedGoroutine(t *testing.T) {
 	Virtual(t, func(*testing.T) { go time.Sleep(time.Hour) })
+}
+
+func TestPooledChannel(t *testing.T) {
+	pool := sync.Pool{New: func() any { return make(chan bool, 1) }}
+	for range 10 {
+		Virtual(t, func(*testing.T) {
+			c := pool.Get().(chan bool)
+			c <- true
+			<-c
+			pool.Put(c)
+		})
+	}
 }
 
 // TestNetwork checks that the in-memory network fails as TCP does.
