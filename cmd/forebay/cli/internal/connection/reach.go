@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
-	"net/url"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -112,12 +110,6 @@ func ReachMasters(ctx context.Context, masters []string) error {
 // reach tries to connect to address until ctx ends. It waits before the first attempt, so that most
 // commands finish without the extra connection.
 func reach(ctx context.Context, address string) error {
-	// gRPC honors HTTPS_PROXY. A direct connection says nothing about a master behind a proxy.
-	request := &http.Request{URL: &url.URL{Scheme: "https", Host: address}}
-	if proxy, _ := http.ProxyFromEnvironment(request); proxy != nil {
-		return nil
-	}
-
 	failure := context.DeadlineExceeded
 	for {
 		select {
