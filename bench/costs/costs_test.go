@@ -67,10 +67,17 @@ const goClientProcess = "client"
 // are periodic. A worker syncs its tier's directory the first time that it uses a subdirectory.
 var unrelated = map[column][]string{
 	fuseRequests: {"forget", "batch_forget", "interrupt"},
-	leaderCalls:  {"Heartbeat", "Mounts", "Lease", "keep_alive", "list_workers", "note_access"},
+	leaderCalls:  {"Heartbeat", "note_access"},
 	workerCalls:  {"ReportLocalReads"},
-	diskSyncs:    {"m1/journal", "m1/metadata", "w1", "w1/cluster.seen.new", "w1/tier", "w1/tier/tier.probe"},
+	diskSyncs:    {"w1", "w1/cluster.seen.new", "w1/tier", "w1/tier/tier.probe"},
 	diskBytes:    {"w1/cluster.seen.new", "w1/tier/tier.probe"},
+}
+
+// periodic lists the items that are usually periodic, but that a change could add to an operation.
+// They count if every sample of a small file has them.
+var periodic = map[column][]string{
+	leaderCalls: {"Mounts", "Lease", "keep_alive", "list_workers"},
+	diskSyncs:   {"m1/journal", "m1/metadata"},
 }
 
 // These are about what an idle cluster allocates in a second, and what a report of reads allocates.
@@ -120,9 +127,13 @@ func typical(samples []counts, large bool) counts {
 		}
 
 		slices.Sort(values)
-		if large || i.column == allocations {
+		isPeriodic := slices.Contains(periodic[i.column], i.name)
+		switch {
+		case large && isPeriodic:
+			result[i] = 0
+		case large || isPeriodic || i.column == allocations:
 			result[i] = values[0]
-		} else {
+		default:
 			result[i] = values[len(values)/4]
 		}
 	}
