@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"path/filepath"
 	"sync"
@@ -120,14 +119,13 @@ func (q *quorum) killLeader() {
 	q.stop(m)
 }
 
-// failoverPause precedes each call. The leader is killed after a multiple of it, so that the kill
-// races with one call of each writer.
-const failoverPause = 20 * time.Millisecond
+// failoverRounds is the number of rounds of each writer.
+const failoverRounds = 12
 
-// failoverWriter loops over mutations that fail if one of them is applied twice or not at all.
-func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic.Bool) (rounds int, err error) {
-	time.Sleep(time.Duration(id) * failoverPause) // The writers are at different steps.
-	for ; !stop.Load(); rounds++ {
+// failoverWriter loops over mutations that fail if one of them is applied twice or not at all. It
+// calls stepped after each.
+func failoverWriter(ctx context.Context, fs *client.Client, id int, stepped func()) (rounds int, err error) {
+	for ; rounds < failoverRounds; rounds++ {
 		dir := dfs.MustPath(fmt.Sprintf("/w%d-%d", id, rounds))
 		steps := []func() error{
 			// A duplicate would fail with AlreadyExists.
@@ -146,10 +144,10 @@ func failoverWriter(ctx context.Context, fs *client.Client, id int, stop *atomic
 		}
 
 		for k, step := range steps {
-			time.Sleep(failoverPause)
 			if err := step(); err != nil {
 				return rounds, fmt.Errorf("%s, step %d: %w", dir, k, err)
 			}
+			stepped()
 		}
 	}
 	return rounds, nil
@@ -171,11 +169,7 @@ func testLeaderKilled(t *testing.T) {
 	defer fs.Close()
 
 	want := content(1, 3<<20)
-	for err = io.EOF; err != nil; { // Retry until the worker has registered.
-		if err = fs.WriteFile(ctx, "/data", want); ctx.Err() != nil {
-			t.Fatal(err)
-		}
-	}
+	testenv.Eventually(t, "the worker has registered", func() error { return fs.WriteFile(ctx, "/data", want) })
 
 	f, err := fs.Open(ctx, "/data")
 	if err != nil {
@@ -183,14 +177,23 @@ func testLeaderKilled(t *testing.T) {
 	}
 	defer f.Close()
 
+	// The writers never pause, so the kill finds their calls at all stages.
 	const writers = 8
+	var steps atomic.Int64
+	busy := make(chan struct{})
+	stepped := func() {
+		if steps.Add(1) == 2*writers*failoverRounds {
+			close(busy)
+		}
+	}
+
 	var stop atomic.Bool
 	var rounds [writers]int
 	var wg sync.WaitGroup
 	for i := range writers {
 		wg.Go(func() {
 			var err error
-			rounds[i], err = failoverWriter(ctx, fs, i, &stop)
+			rounds[i], err = failoverWriter(ctx, fs, i, stepped)
 			if err != nil {
 				t.Error(err)
 			}
@@ -204,11 +207,15 @@ func testLeaderKilled(t *testing.T) {
 				t.Errorf("a reader during the failover: %v, equal %v", err, bytes.Equal(got, want))
 				return
 			}
-			time.Sleep(failoverPause)
+			time.Sleep(50 * time.Millisecond)
 		}
 	})
 
-	time.Sleep(300 * time.Millisecond)
+	select {
+	case <-busy:
+	case <-ctx.Done(): // The writers have failed.
+	}
+
 	q.killLeader()
 	killed := time.Now()
 	if err := fs.Mkdir(ctx, "/after"); err != nil {

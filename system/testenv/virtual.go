@@ -101,7 +101,11 @@ func UseSockets(c *http.Client) {
 	}
 }
 
-func init() { sockets.Default = callerStack{} }
+func init() {
+	if testing.Testing() { // forebay-lab links this package too.
+		sockets.Default = callerStack{}
+	}
+}
 
 // callerStack is the in-memory network for callers in virtual time, and the kernel's for others.
 type callerStack struct{}

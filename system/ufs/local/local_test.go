@@ -112,6 +112,11 @@ func testTemporaryFiles(t *testing.T) {
 	must(t, err)
 	defer w.Abort()
 
+	live, err := filepath.Glob(filepath.Join(root, "dir", ufs.TempPrefix+"*"))
+	must(t, err)
+	recent := time.Now().Add(-23 * time.Hour)
+	must(t, os.Chtimes(live[0], recent, recent))
+
 	stale := filepath.Join(root, "dir", ufs.TempPrefix+"1-1-0000000a")
 	must(t, os.WriteFile(stale, []byte("left by a crash"), 0o600))
 	old := time.Now().Add(-25 * time.Hour)

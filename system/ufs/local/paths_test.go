@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -62,7 +63,7 @@ func FuzzPaths(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, path string) {
-		testenv.Virtual(t, func(t *testing.T) { fuzzPaths(t, path) })
+		synctest.Test(t, func(t *testing.T) { fuzzPaths(t, path) })
 	})
 }
 

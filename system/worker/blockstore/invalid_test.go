@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -66,7 +67,7 @@ func FuzzAppend(f *testing.F) {
 	f.Add(int64(math.MaxInt64), int64(5), uint16(10), int64(70), uint16(10), false)
 
 	f.Fuzz(func(t *testing.T, blockSize, at1 int64, n1 uint16, at2 int64, n2 uint16, commit bool) {
-		testenv.Virtual(t, func(t *testing.T) { fuzzAppend(t, blockSize, at1, n1, at2, n2, commit) })
+		synctest.Test(t, func(t *testing.T) { fuzzAppend(t, blockSize, at1, n1, at2, n2, commit) })
 	})
 }
 
@@ -246,7 +247,7 @@ func FuzzMeta(f *testing.F) {
 	f.Add(28, []byte{3}, 40, []byte{0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f})
 
 	f.Fuzz(func(t *testing.T, at1 int, change1 []byte, at2 int, change2 []byte) {
-		testenv.Virtual(t, func(t *testing.T) { fuzzMeta(t, at1, change1, at2, change2) })
+		synctest.Test(t, func(t *testing.T) { fuzzMeta(t, at1, change1, at2, change2) })
 	})
 }
 

@@ -2,6 +2,7 @@ package blockstore_test
 
 import (
 	"errors"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -202,16 +203,26 @@ func testReadersAndFree(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), tiers(50))
 	r := ref(1, 4*mib, 2*mib)
 
+	var pages atomic.Int64
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {
-			for range 5 {
-				readable(t, s, r)
-				s.Free(1, 1) // The other goroutines are reading or filling.
+			for pages.Load() < 100 {
+				pages.Add(int64(readable(t, s, r)))
 				fill(t, s, r, 0, r.Length)
 			}
 		})
 	}
+
+	// Free the file whenever a reader has finished, while the others are in the middle of a call.
+	wg.Go(func() {
+		for freedAt := int64(0); freedAt < 100; runtime.Gosched() {
+			if n := pages.Load(); n > freedAt {
+				freedAt = n
+				s.Free(1, 1)
+			}
+		}
+	})
 
 	wg.Wait()
 	s.Free(1, 0)

@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"math"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -155,7 +156,7 @@ func FuzzRead(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, fileLength, blockSize, offset, length int64, persisted bool) {
-		testenv.Virtual(t, func(t *testing.T) { fuzzRead(t, fileLength, blockSize, offset, length, persisted) })
+		synctest.Test(t, func(t *testing.T) { fuzzRead(t, fileLength, blockSize, offset, length, persisted) })
 	})
 }
 
@@ -273,7 +274,7 @@ func FuzzPlan(f *testing.F) {
 	}
 
 	f.Fuzz(func(t *testing.T, fileLength, blockSize int64, index uint32) {
-		testenv.Virtual(t, func(t *testing.T) { fuzzPlan(t, fileLength, blockSize, index) })
+		synctest.Test(t, func(t *testing.T) { fuzzPlan(t, fileLength, blockSize, index) })
 	})
 }
 
