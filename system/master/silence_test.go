@@ -82,3 +82,22 @@ func TestPausedLeader(t *testing.T) {
 		}
 	}, func(c *Config) { c.Host = pausedHost{c.Host, &lost} })
 }
+
+// TestClockJumpKeepsProvisionalLocations checks that a jump of the clock does not shorten the time
+// that a worker has to confirm a block.
+func TestClockJumpKeepsProvisionalLocations(t *testing.T) {
+	var lost time.Duration
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		r.sleep(DefaultWorkerLostAfter - 200*time.Millisecond)
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
+
+		lost = DefaultWorkerLostAfter
+		r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease}) // It was delayed, and lacks the block.
+		r.sleep(time.Second)
+		if r.m.blockMap.Blocks("w1") != 1 {
+			t.Error("the location was dropped after a second")
+		}
+	}, func(c *Config) { c.Host = pausedHost{c.Host, &lost} })
+}
