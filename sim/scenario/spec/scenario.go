@@ -14,6 +14,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -160,7 +161,8 @@ const (
 // loads the built-in scenario of that name.
 func Load(name string) (*Scenario, error) {
 	text, err := os.ReadFile(name)
-	if errors.Is(err, fs.ErrNotExist) && !strings.ContainsAny(name, "/.") {
+	noFile := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EISDIR)
+	if noFile && !strings.ContainsAny(name, "/.") {
 		text, err = scenarios.Files.ReadFile(name + ".yaml")
 		if err != nil {
 			return nil, fmt.Errorf("unknown scenario %q: want a file, or one of %s", name, strings.Join(Names(), ", "))
