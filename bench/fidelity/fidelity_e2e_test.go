@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -73,18 +74,25 @@ func TestFitFindsAModel(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	var errors []float64
-	for _, s := range samples {
-		p, err := simulate(m, s.Workload, 0, 1)
+	// One seed's median error varies by a fifth, so compare over several, as a real report does.
+	predict := func(m *model.Model, w Workload) Sample {
+		s, err := simulate(m, w, 0, 1, 2, 3, 4)
 		if err != nil {
 			t.Fatal(err)
 		}
-		row := compare(s, p)
+		return s
+	}
+
+	var errors []float64
+	for _, s := range samples {
+		row := compare(predict(truth, s.Workload), predict(m, s.Workload))
 		errors = append(errors, math.Abs(row.worst()))
 		t.Logf("%-50s %+.3f %+.3f", s.Workload.Name(), row.Throughput, row.Latency)
 	}
 
-	if e := medianOf(errors, func(x float64) float64 { return x }); e > 0.04 {
+	e := medianOf(errors, func(x float64) float64 { return x })
+	t.Logf("median error %.3f", e)
+	if e > 0.04 {
 		t.Errorf("median error of the fitted model is %.3f, want at most 0.04", e)
 	}
 }
