@@ -1,7 +1,7 @@
 version: "2"
 
 run:
-  timeout: 30m
+  timeout: 60m # CI runs it at a low priority.
   build-tags: [e2e, integration, vm]
 
 linters:
