@@ -196,7 +196,8 @@ func (c *cluster) measure(operation func() error) (cost counts, elapsed time.Dur
 func (c *cluster) awaitIdle() {
 	testenv.UntilWithin(c, waitTimeout, "all processes are idle", func() bool {
 		// Work can move from a thread that is yet to be examined to one that has been.
-		return c.isIdle() && c.isIdle()
+		wasIdle := c.isIdle()
+		return wasIdle && c.isIdle()
 	})
 }
 

@@ -86,7 +86,8 @@ func (s *memoryStack) Listen(address string) (net.Listener, error) {
 	defer s.mu.Unlock()
 
 	if s.listeners[local.Port] != nil {
-		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: local, Err: os.NewSyscallError("bind", syscall.EADDRINUSE)}
+		inUse := os.NewSyscallError("bind", syscall.EADDRINUSE)
+		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: local, Err: inUse}
 	}
 	l := &listener{stack: s, address: local, changed: sync.NewCond(&s.mu)}
 	s.listeners[local.Port] = l

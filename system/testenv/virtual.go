@@ -64,7 +64,7 @@ func RunVirtual(t *testing.T, name string, test func(*testing.T)) bool {
 func IsVirtual() bool {
 	// Only readings of the real clock have a monotonic part, which Round(0) removes.
 	now := time.Now()
-	return now == now.Round(0) //nolint:staticcheck // Equal would ignore that part.
+	return now == now.Round(0) // Equal would ignore that part.
 }
 
 // NewHTTPServer is like httptest.NewServer, but uses the in-memory network in virtual time. There,

@@ -12,7 +12,9 @@ import (
 
 // TestConformance runs the conformance suite on the in-memory driver.
 func TestConformance(t *testing.T) {
-	ufstest.RunWith(t, testenv.RunVirtual, func(t *testing.T) ufs.Store { return mem.New(host.NewReal()) }, ufstest.Options{})
+	ufstest.RunWith(t, testenv.RunVirtual, func(*testing.T) ufs.Store {
+		return mem.New(host.NewReal())
+	}, ufstest.Options{})
 }
 
 // TestSpace checks that two nodes which open one name see one store.

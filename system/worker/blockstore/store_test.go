@@ -332,7 +332,8 @@ func TestDamage(t *testing.T) {
 	for _, test := range []struct{ truncate, persisted bool }{
 		{false, true}, {false, false}, {true, true}, {true, false},
 	} {
-		testenv.RunVirtual(t, fmt.Sprintf("truncate=%v,persisted=%v", test.truncate, test.persisted), func(t *testing.T) {
+		name := fmt.Sprintf("truncate=%v,persisted=%v", test.truncate, test.persisted)
+		testenv.RunVirtual(t, name, func(t *testing.T) {
 			fs := vfs.NewMem()
 			s := open(t, newNode(fs), tiers(100))
 			r := ref(1, 3*mib, 2*mib)
