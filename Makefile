@@ -1,5 +1,7 @@
 # Run `make help` for the list of targets. Tools are installed in .bin.
 
+$(if $(word 2,$(CURDIR)),$(error make cannot handle the space in "$(CURDIR)": move the source to a path without one))
+
 GO      ?= go
 BIN     := $(CURDIR)/.bin
 TOOLS   := $(CURDIR)/.ci/tools
@@ -56,7 +58,7 @@ demo: build ## Train from a slow store with and without Forebay, and then kill t
 	$(LAB) demo --out $(BIN)/demo
 
 test: $(BIN)/gotestsum ## Run the tests in virtual time, and a smoke test of the binary. Skips unchanged packages.
-	$(FAST_GC) $(GOTEST) $(WAITING) -skip '^Example' ./...
+	$(FAST_GC) $(GOTEST) $(WAITING) -timeout 5m -skip '^Example' ./...
 
 clean: ## Remove the binaries and installed tools.
 	rm -rf $(BIN)
@@ -71,6 +73,7 @@ compile-race: ## Compile the packages that test-race needs.
 
 OF ?= test
 test-times: $(BIN)/gotestsum ## List the slow tests of the last make test, or of another target with OF=test-e2e.
+	$(if $(wildcard $(BIN)/$(OF).json),,$(error there are no times yet: run make $(OF) first))
 	@$(BIN)/gotestsum tool slowest --jsonfile $(BIN)/$(OF).json --threshold 2s
 
 lint: proto-check proto-breaking $(GOLANGCI) $(BIN)/prose $(BIN)/style $(BIN)/realtime ## Run golangci-lint, and check words, layout, tests and generated code.

@@ -17,7 +17,7 @@ import (
 func Missing(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if os.Getenv("CI") == "true" {
-		t.Fatalf("CI=true, so this test cannot be skipped: "+format, args...)
+		t.Fatalf("cannot run this test: "+format, args...)
 	}
 	t.Skipf(format, args...)
 }

@@ -9,6 +9,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,6 +33,10 @@ const leakPanic = "main bubble goroutine has exited"
 // Pebble and other libraries leak some after injected faults.
 func Virtual(t *testing.T, test func(*testing.T)) {
 	t.Helper()
+	if IsVirtual() {
+		t.Fatal("this test already runs in virtual time: remove the inner call of testenv.Virtual")
+	}
+
 	oneAtATime.Lock()
 	defer oneAtATime.Unlock()
 	defer emptyPools()
@@ -104,6 +109,7 @@ func UseSockets(c *http.Client) {
 func init() {
 	if testing.Testing() { // forebay-lab links this package too.
 		sockets.Default = callerStack{}
+		syscall.Umask(0o022) // Tests act as other users, who must be able to read their files.
 	}
 }
 

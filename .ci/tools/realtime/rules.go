@@ -29,14 +29,29 @@ var clock = []string{
 	"system/host.NewReal", "system/client.New", "cmd/forebay/cli.Main",
 }
 
-// machine lists what uses the kernel's sockets, processes or mounts, even in virtual time.
-var machine = []string{
+// network lists what uses the kernel's sockets, even in virtual time.
+var network = []string{
 	"net.Listen", "net.ListenPacket", "net.ListenTCP", "net.ListenUnix", "net.ListenConfig",
 	"net.Dial", "net.DialTimeout", "net.DialTCP", "net.DialUnix", "net.Dialer",
+	"crypto/tls.Listen", "crypto/tls.Dial",
 	"net/http.Get", "net/http.Post", "net/http.DefaultClient",
 	"net/http/httptest.NewServer", "net/http/httptest.NewTLSServer", "net/http/httptest.NewUnstartedServer",
+}
+
+// machine lists what uses processes or mounts.
+var machine = []string{
 	"os/exec.Command", "os/exec.CommandContext", "os.StartProcess",
 	"syscall.Mount", "golang.org/x/sys/unix.Mount", "system/testenv.NeedFUSE", "fuse.Mount",
+}
+
+var rules = []struct {
+	names                []string
+	allowedInVirtualTime bool
+	remedy               string
+}{
+	{machine, false, "give it the build tag e2e"},
+	{network, false, "use package sockets, testenv.NewHTTPServer or testenv.HTTPClient within testenv.Virtual"},
+	{clock, true, "run it with testenv.Virtual"},
 }
 
 // checkTest describes a test's first offense, if it has one.
@@ -46,13 +61,11 @@ func (p *program) checkTest(test *ast.FuncDecl) string {
 		return ""
 	}
 
-	if path := p.search(test, machine, false, map[ast.Node]bool{}); path != nil {
-		return fmt.Sprintf("%s:%d: %s uses %s: give it the build tag e2e",
-			at.Filename, at.Line, test.Name, strings.Join(path, " > "))
-	}
-	if path := p.search(test, clock, true, map[ast.Node]bool{}); path != nil {
-		return fmt.Sprintf("%s:%d: %s uses %s: run it with testenv.Virtual",
-			at.Filename, at.Line, test.Name, strings.Join(path, " > "))
+	for _, rule := range rules {
+		if path := p.search(test, rule.names, rule.allowedInVirtualTime, map[ast.Node]bool{}); path != nil {
+			return fmt.Sprintf("%s:%d: %s uses %s: %s",
+				at.Filename, at.Line, test.Name, strings.Join(path, " > "), rule.remedy)
+		}
 	}
 	return ""
 }

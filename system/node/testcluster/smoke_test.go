@@ -2,7 +2,6 @@ package testcluster
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -36,7 +35,10 @@ func TestSmoke(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := errors.Join(c.Ready(ctx), files.WriteFile(ctx, "/f", []byte("hello"))); err != nil {
+	if err := c.Ready(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if err := files.WriteFile(ctx, "/f", []byte("hello")); err != nil {
 		t.Fatal(err)
 	}
 

@@ -120,7 +120,8 @@ func testPrincipal(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		setUser(t, "AWS_PROFILE=job AWS_CONFIG_FILE="+config)
+		setUser(t, "AWS_PROFILE=job")
+		t.Setenv("AWS_CONFIG_FILE", config)
 		got, err := Principal(t.Context(), nil)
 		if err != nil || principals[got] {
 			t.Errorf("two profiles of one name count as the same: %q, %v", got, err)
