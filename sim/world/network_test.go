@@ -1,6 +1,7 @@
 package world
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -445,3 +446,5 @@ func TestDatagramsReorder(t *testing.T) {
 		t.Errorf("%v; 50 MB took %v, want 50 ms", err, took)
 	}
 }
+
+func payload(size int) *testpb.Payload { return &testpb.Payload{Body: bytes.Repeat([]byte{7}, size)} }

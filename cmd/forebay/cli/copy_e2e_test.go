@@ -4,13 +4,17 @@ package cli
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestPipes checks that put reads a named pipe, and that an interrupt ends the wait for its writer.
@@ -53,4 +57,30 @@ func TestPipes(t *testing.T) {
 		_ = f.Close()
 	}
 	s.play(at, "", []step{{line: "fs test AT/silent", code: exitError}})
+}
+
+// TestManyFilesInParallel checks that a tree with more files than the concurrency limit survives a
+// round trip through put, cp and get.
+func TestManyFilesInParallel(t *testing.T) { testenv.Virtual(t, testManyFilesInParallel) }
+
+func testManyFilesInParallel(t *testing.T) {
+	s, at := newShellWithDir(t)
+	dir := t.TempDir()
+	want := map[string]string{}
+	for i := range 120 {
+		name := fmt.Sprintf("d%d/f%03d", i%7, i)
+		want[name], want[filepath.Dir(name)] = strings.Repeat(fmt.Sprint(i), i*10), "dir"
+		local(t, dir, map[string]string{name: want[name]})
+	}
+
+	for _, jobs := range []string{"1", "16"} {
+		back := filepath.Join(t.TempDir(), "back")
+		s.ok("fs", "put", "-r", "-j", jobs, dir, at+"/in"+jobs)
+		s.ok("fs", "cp", "-r", "-j", jobs, at+"/in"+jobs, at+"/cp"+jobs)
+		s.ok("fs", "get", "-r", "-j", jobs, at+"/cp"+jobs, back)
+		if got := contents(t, back); !maps.Equal(got, want) {
+			t.Errorf("-j %s: the tree differs after the round trip: %d entries, want %d", jobs, len(got), len(want))
+		}
+		s.play(at, "", []step{{line: "fs load -j " + jobs + " AT/cp" + jobs, has: "120 files loaded"}})
+	}
 }

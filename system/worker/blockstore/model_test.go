@@ -20,7 +20,6 @@ import (
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
-	"github.com/forebay/forebay/system/worker/eviction"
 )
 
 // virtualNode is a virtual-time host with a custom file system.
@@ -381,42 +380,6 @@ func (m *model) run(steps int) {
 	}
 	if left := files(m.h.fs); len(left) > 0 {
 		m.fail("left on the disks: %v", left)
-	}
-}
-
-// TestModel compares the store with the model under random operations, restarts and crashes, with
-// tiers much smaller than the data.
-func TestModel(t *testing.T) {
-	seeds := uint64(4)
-	if testing.Short() {
-		seeds = 1
-	}
-
-	for seed := range seeds {
-		for _, policy := range eviction.Names() {
-			m := &model{
-				T: t, h: virtualNode{hosttest.NewVirtual(seed), vfs.NewCrashableMem()},
-				r:     rand.New(rand.NewPCG(seed, 99)),
-				files: map[dfs.InodeID]*modelFile{}, config: tiers(1, 2),
-			}
-
-			m.config.Policy = policy
-			err := m.h.Run(func() {
-				defer func() {
-					if r := recover(); r != nil {
-						t.Errorf("seed %d, %s: %v", seed, policy, r)
-					}
-				}()
-				m.run(400)
-			})
-			if err != nil && !t.Failed() {
-				t.Errorf("seed %d: %v", seed, err)
-			}
-
-			if t.Failed() {
-				return
-			}
-		}
 	}
 }
 

@@ -92,3 +92,11 @@ func testPackedConcurrently(t *testing.T) {
 		t.Error("an empty store has entries, lists, origins or segments")
 	}
 }
+
+func TestMemoryPerPackedFile(t *testing.T) { testenv.Virtual(t, testMemoryPerPackedFile) }
+
+func testMemoryPerPackedFile(t *testing.T) {
+	if _, bytes := fillTiny(t, 100_000); bytes > 130 {
+		t.Errorf("%.0f bytes for each file", bytes)
+	}
+}

@@ -586,14 +586,6 @@ func fillTiny(t testing.TB, files int) (r *packRig, bytesPerFile float64) {
 	return r, (heap() - before) / float64(files)
 }
 
-func TestMemoryPerPackedFile(t *testing.T) { testenv.Virtual(t, testMemoryPerPackedFile) }
-
-func testMemoryPerPackedFile(t *testing.T) {
-	if _, bytes := fillTiny(t, 100_000); bytes > 130 {
-		t.Errorf("%.0f bytes for each file", bytes)
-	}
-}
-
 // BenchmarkTinyFiles measures memory and restarts. Give the number of files as in -benchtime
 // 20000000x.
 func BenchmarkTinyFiles(b *testing.B) {

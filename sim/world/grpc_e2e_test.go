@@ -1,7 +1,8 @@
+//go:build e2e
+
 package world
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -102,8 +103,6 @@ type scriptServer struct {
 	waits      host.Event // set when the handler starts waiting for cancellation
 	through    host.Event // set when the handler returns
 }
-
-func payload(size int) *testpb.Payload { return &testpb.Payload{Body: bytes.Repeat([]byte{7}, size)} }
 
 // begin records the request's metadata and sends the header.
 func (s *scriptServer) begin(ctx context.Context) {
