@@ -278,6 +278,19 @@ func (m *machine) daemon() int {
 	return 0
 }
 
+// crash kills a supervisor and its daemon. It stops the supervisor first, because the survivor of
+// the first kill would react: a daemon shuts down cleanly, and a supervisor starts another daemon.
+func (m *machine) crash(supervisor *process) {
+	m.t.Helper()
+	pid := supervisor.Process.Pid
+	m.signal(syscall.SIGSTOP, pid)
+	must(m.t, unix.Waitid(unix.P_PID, pid, nil, unix.WSTOPPED, nil))
+
+	m.signal(syscall.SIGKILL, m.daemon(), pid)
+	supervisor.wait()
+	m.awaitNoProcess()
+}
+
 // TestMountStoresSideBySide checks that FUSE mounts of one store, of its namesake at another
 // endpoint, and of a directory each serve their own files, at the same time and in turn.
 func TestMountStoresSideBySide(t *testing.T) {
@@ -384,9 +397,7 @@ func TestMountStorePendingWrites(t *testing.T) {
 	b.refuseWrites.Store(true)
 	p := m.start(mount, "is mounted")
 	m.ok("echo one > mnt/one")
-	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
-	p.wait()
-	m.awaitNoProcess()
+	m.crash(p)
 
 	p = m.start(mount, "is mounted")
 	m.ok("echo two > mnt/two; cat mnt/one", "one")
@@ -407,9 +418,7 @@ func TestMountStorePendingWrites(t *testing.T) {
 	b.refuseWrites.Store(true)
 	p = m.start(mount, "is mounted")
 	m.ok("echo four > mnt/four")
-	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
-	p.wait()
-	m.awaitNoProcess()
+	m.crash(p)
 
 	b.refuseWrites.Store(false)
 	m.ok(mount+" --background --read-only -O file_mode=600; umount mnt", "Cache: 0B")
@@ -496,9 +505,7 @@ func TestMountStoreReadOnlyWithConflict(t *testing.T) {
 	b.refuseWrites.Store(true)
 	p := m.start("forebay mount s3://data mnt", "is mounted")
 	m.ok("echo mine > mnt/file")
-	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
-	p.wait()
-	m.awaitNoProcess()
+	m.crash(p)
 	b.put("file", "theirs")
 	b.refuseWrites.Store(false)
 
@@ -587,9 +594,7 @@ func TestMountStorePartlyDeletedCache(t *testing.T) {
 	}
 
 	p := m.start(mount, "is mounted")
-	m.signal(syscall.SIGKILL, p.Process.Pid, m.daemon())
-	p.wait()
-	m.awaitNoProcess()
+	m.crash(p)
 
 	m.ok("rm .cache/forebay/*/state/worker/worker.id")
 	m.fails(mount, "partly deleted", "move that directory away")
