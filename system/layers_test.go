@@ -19,7 +19,7 @@ var layers = [][]string{
 	{"system/testenv"},
 	{"system/host/hosttest"},
 	{"system/overload", "system/packed", "system/worker/internal/slots", "system/worker/fetchlimit"},
-	{"system/metrics", "system/tracing", "system/proto", "system/worker/eviction", "system/worker/admission"},
+	{"system/metrics", "system/tracing", "system/proto", "system/worker/eviction"},
 	{"system/rpc", "system/placement", "system/access"},
 	{"system/config"},
 	{"system/security"},

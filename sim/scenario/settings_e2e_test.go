@@ -32,7 +32,6 @@ func TestSettingsTakeEffect(t *testing.T) {
 	base := measure("")
 	for args, metric := range map[string]string{ // Each must raise its metric.
 		"worker.eviction=s3-fifo":                             "hit_ratio_pct",
-		"worker.admission=second-miss":                        "hit_ratio_pct",
 		"workerCache=null worker.tiers=MEM:a:1MiB,SSD:b:1MiB": "hit_ratio_pct",
 		"client.readtype=NO_CACHE":                            "store_read_mb",
 		"store.latency=1s":                                    "p99_ms",

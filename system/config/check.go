@@ -11,7 +11,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/placement"
-	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
@@ -87,7 +86,6 @@ func (l *Loaded) check() error {
 			"want a fraction above 0 and below worker.watermark.high"),
 		problemIf("worker.pack.threshold", c.Worker.Pack.Threshold > dfs.PageSizeBytes, "want at most 1MiB"),
 		oneOf("worker.eviction", c.Worker.Eviction, eviction.Names()...),
-		oneOf("worker.admission", c.Worker.Admission, admission.Names()...),
 		oneOf("master.placement", c.Master.Placement, placement.Names()...),
 		tiers(c.Worker.Tiers),
 		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),

@@ -217,7 +217,6 @@ type Worker struct {
 	Tiers     []Tier        `yaml:"tiers" doc:"storage tiers, fastest first, each with name, dir and capacity; as a string: NAME:DIR:CAPACITY,..."`
 	Watermark Watermark     `yaml:"watermark"`
 	Eviction  string        `yaml:"eviction" doc:"eviction policy: epoch, s3-fifo, lru, sieve or w-tinylfu"`
-	Admission string        `yaml:"admission" doc:"policy that decides whether a read fills the cache: always or second-miss"`
 	Heartbeat time.Duration `yaml:"heartbeat" doc:"interval between heartbeats to the master"`
 	Pack      Pack          `yaml:"pack"`
 	Scrub     Scrub         `yaml:"scrub"`
@@ -363,7 +362,7 @@ func Default() *Config {
 			Address: "127.0.0.1:29999", HTTP: HTTP{Address: "127.0.0.1:30000"}, Masters: []string{"127.0.0.1:19998"},
 			Dir: "forebay/worker", Tiers: []Tier{{Name: "SSD", Dir: "forebay/worker/ssd", Capacity: 10 << 30}},
 			Watermark: Watermark{High: 0.95, Low: 0.85}, Eviction: "epoch", Heartbeat: time.Second,
-			Admission: "always", Pack: Pack{Threshold: 1 << 20}, Scrub: Scrub{Rate: 16 << 20},
+			Pack: Pack{Threshold: 1 << 20}, Scrub: Scrub{Rate: 16 << 20},
 			Promote: Promote{Rate: 64 << 20}, Demote: Demote{Rate: 256 << 20},
 			Stall: TierStall{Timeout: 10 * time.Second}, Drain: Drain{Timeout: 5 * time.Minute},
 		},

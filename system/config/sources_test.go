@@ -24,8 +24,6 @@ func sample(f field) (text, shown string) {
 		return "never", "never"
 	case "client.readtype":
 		return "NO_CACHE", "NO_CACHE"
-	case "worker.admission":
-		return "second-miss", "second-miss"
 	case "master.placement":
 		return "whole-file", "whole-file"
 	case "worker.pack.threshold":

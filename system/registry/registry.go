@@ -1,5 +1,5 @@
-// Package registry maps names to the implementations of an interface. Packages eviction, admission
-// and placement use it, so that a program that imports Forebay can add policies of its own.
+// Package registry maps names to the implementations of an interface. Packages eviction and
+// placement use it, so that a program that imports Forebay can add policies of its own.
 package registry
 
 import (

@@ -132,7 +132,7 @@ func flatten(flat map[string]any, key string, value any) {
 var simulatedKeys = []string{
 	"master.root.sync", "master.block.", "master.placement", "master.session.", "master.worker.", "master.jobs.",
 	"master.journal.election.", "master.journal.stall.", "worker.stall.", "worker.pack.",
-	"worker.tiers", "worker.watermark.", "worker.eviction", "worker.admission", "worker.heartbeat", "worker.scrub.",
+	"worker.tiers", "worker.watermark.", "worker.eviction", "worker.heartbeat", "worker.scrub.",
 	"worker.promote.", "worker.demote.", "executor.", "client.read", "client.writetype", "client.consistency",
 	"client.block.", "client.replication.", "client.timeout", "client.keepalive", "client.prefetch",
 }

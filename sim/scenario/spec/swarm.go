@@ -11,7 +11,6 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/placement"
-	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/eviction"
 )
 
@@ -64,7 +63,6 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 	if streams.OneIn("policies", 3) { // This includes any policies that the program has registered.
 		pick := func(key string, values []string) { s.setConfig(key, streams.Pick(key, values)) }
 		pick("worker.eviction", eviction.Names())
-		pick("worker.admission", admission.Names())
 		pick("master.placement", placement.Names())
 		pick("worker.pack.threshold", []string{"0", "16KiB", "1MiB"})
 	}

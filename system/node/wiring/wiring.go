@@ -18,7 +18,6 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker"
-	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/tier"
 )
@@ -36,7 +35,8 @@ func ConfigureMaster(c *config.Master, m master.Config) master.Config {
 
 // ConfigureWorker returns w with the tiers, rates and policies of c.
 func ConfigureWorker(c *config.Worker, w worker.Config) worker.Config {
-	w.HeartbeatInterval, w.Store, w.Fetch.Admission = c.Heartbeat, storeConfig(c), admission.New(c.Admission)
+	w.HeartbeatInterval = c.Heartbeat
+	w.Store = storeConfig(c)
 	for _, t := range c.Tiers {
 		w.Tiers = append(w.Tiers, tier.Config{
 			Name: t.Name, Dir: t.Dir, CapacityBytes: int64(t.Capacity), High: c.Watermark.High, Low: c.Watermark.Low,

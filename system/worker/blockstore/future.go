@@ -117,14 +117,3 @@ func (s *Store) CapacityBytes() (bytes int64) {
 	}
 	return bytes
 }
-
-// HasFreeSpace reports whether a tier is below its low watermark, and can take the given number of
-// bytes without causing an eviction.
-func (s *Store) HasFreeSpace(bytes int64) bool {
-	for _, t := range s.tiers {
-		if !t.OverLow() && t.BelowHigh(bytes) {
-			return true
-		}
-	}
-	return false
-}

@@ -14,7 +14,6 @@ racks: 3
 duration: 45s
 config:
     master.placement: whole-file
-    worker.admission: always
     worker.eviction: sieve
     worker.pack.threshold: 1MiB
 settle: 45s

@@ -36,7 +36,6 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
-	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/fetchlimit"
 	"github.com/forebay/forebay/system/worker/internal/peers"
@@ -60,9 +59,8 @@ type Config struct {
 	// are tried in order before the under store.
 	Holders func(context.Context, dfs.BlockID) []string
 	// Adopted, if not nil, is called when a request has made an extra copy an ordinary one.
-	Adopted   func(dfs.BlockID)
-	Admission admission.Policy
-	Logger    *slog.Logger
+	Adopted func(dfs.BlockID)
+	Logger  *slog.Logger
 }
 
 // Counters holds a fetcher's statistics.
@@ -116,9 +114,6 @@ func New(h host.Host, c Config) *Fetcher {
 	setDefault(&c.MaxBytes, fetchlimit.MemoryBytes)
 	setDefault(&c.Timeout, time.Minute)
 	setDefault(&c.StallTimeout, 5*time.Second)
-	if c.Admission == nil {
-		c.Admission = admission.New("")
-	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -9,7 +9,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/worker/admission"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -157,7 +156,7 @@ func (r *reader) miss() error {
 		probeBypassed.Reached(r.f.h)
 		return r.readUncached(r.end)
 	}
-	if r.q.ReadType == dfs.ReadNoCache || !r.admitted() {
+	if r.q.ReadType == dfs.ReadNoCache {
 		return r.readUncached(r.nextCached())
 	}
 	if fetched, err := r.fetchFragments(); fetched || err != nil {
@@ -200,18 +199,6 @@ func (r *reader) fetchPages() error {
 		r.f.release(r)
 	}
 	return nil
-}
-
-// admitted reports whether the next page should be cached. The admission policy decides, unless the
-// file is pinned or the page is already being fetched.
-func (r *reader) admitted() bool {
-	start, end := r.ref.PageSpan(r.next)
-	miss := admission.Miss{
-		File: r.ref.File, FileBytes: r.ref.Length, Offset: start, CacheFull: !r.f.c.Store.HasFreeSpace(end - start),
-	}
-	r.f.mu.Lock()
-	defer r.f.mu.Unlock()
-	return r.ref.Pinned || r.f.inFlight[pageKey{r.ref.File, start}] != nil || r.f.c.Admission.Admit(miss)
 }
 
 // join makes the reader wait for the pages starting at offset at, sharing fetches in flight and
