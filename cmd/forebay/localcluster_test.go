@@ -263,7 +263,7 @@ func TestLocalClusterGuide(t *testing.T) {
 			r.ok("diff -r $(go env GOROOT)/src/fmt " + guideDir + "/under/fmt")
 		},
 		"mkdir /tmp/forebay/cold && forebay fs mount /cold /tmp/forebay/cold": contains(),
-		"forebay policy add archive /fmt --move-to /cold":                     contains(),
+		"forebay policy add archive /fmt --move-to /cold --yes":               contains(),
 		"forebay policy run":                   contains("done", " 0 failed"),
 		"forebay fs ls /fmt":                   contains("/fmt/print.go -> /cold/fmt/print.go"),
 		"forebay fs cat /fmt/print.go":         contains("package fmt"),

@@ -2,14 +2,11 @@ package cluster
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/sim/store"
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 )
 
@@ -50,28 +47,4 @@ func (s *twoStores) within(ctx context.Context, limit time.Duration, what string
 			return
 		}
 	}
-}
-
-// TestHungStoreSparesTTLs checks that a file expires on time while earlier ones cannot be removed.
-func TestHungStoreSparesTTLs(t *testing.T) {
-	onTwoStores(t, func(ctx context.Context, s *twoStores) {
-		expire := func(path string, ttl time.Duration) (gone func() bool) {
-			s.check(s.client.WriteFile(ctx, path, []byte("x"), client.WithWriteType(dfs.WriteCacheThrough)))
-			s.check(s.client.SetAttr(ctx, path, client.Attributes{TTL: &ttl, TTLAction: new(dfs.TTLDelete)}))
-			return func() bool {
-				_, err := s.client.Stat(ctx, path)
-				return dfs.IsKind(err, dfs.NotFound)
-			}
-		}
-
-		var last func() bool
-		for i := range 100 {
-			last = expire(fmt.Sprint("/hung/new", i), 20*time.Second)
-		}
-
-		s.stall(true)
-		s.within(ctx, 40*time.Second, "the healthy store's file expires", expire("/new", 30*time.Second))
-		s.stall(false)
-		s.within(ctx, time.Minute, "the recovered store's files expire", last)
-	})
 }

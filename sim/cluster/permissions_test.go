@@ -122,20 +122,6 @@ func TestPersistHasWritersRights(t *testing.T) {
 	})
 }
 
-func TestTTLNeedsRightToRemove(t *testing.T) {
-	onBothStores(t, func(s *sharedStore) {
-		s.check(s.ann.WriteFile(s.ctx, "/m/ann", []byte("x"), client.WithMode(0o666)))
-		s.check(s.eve.WriteFile(s.ctx, "/m/eve", []byte("x"), client.WithTTL(time.Minute, dfs.TTLDelete)))
-		s.check(s.eve.SetTTL(s.ctx, "/m/ann", time.Minute, dfs.TTLDelete))
-
-		s.chmod("/m", 0o1777)
-		s.wantKind(s.eve.SetTTL(s.ctx, "/m/ann", time.Second, dfs.TTLDelete), dfs.PermissionDenied)
-		s.wait()
-		s.wantInStore("/m/ann", true)
-		s.wantInStore("/m/eve", false)
-	})
-}
-
 // TestUnseenDirectoryIsNotTaken checks that a user cannot become the owner of a prefix by making a
 // directory with its name, even during an outage.
 func TestUnseenDirectoryIsNotTaken(t *testing.T) {

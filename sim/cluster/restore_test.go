@@ -92,10 +92,9 @@ func (b *testCluster) backUp() (restore func()) {
 // they were queued in it, and 3 if they are newer.
 func restoredWithOrders(t *testing.T) *testCluster {
 	b := newTestCluster(t, 1, Config{Masters: 3, Jobs: true})
-	b.putObjects(1, "out/old", "ttl", "ttl2", "replaced", "logs/old")
+	b.putObjects(1, "out/old", "replaced", "logs/old")
 	async := client.WithWriteType(dfs.WriteAsyncThrough)
 	cached := client.WithWriteType(dfs.WriteMustCache)
-	ttl := client.Attributes{TTL: new(20 * time.Second), TTLAction: new(dfs.TTLDelete)}
 
 	b.step("write", func(ctx context.Context) error {
 		return errors.Join(
@@ -112,8 +111,7 @@ func restoredWithOrders(t *testing.T) *testCluster {
 		_, policyErr := admin.For(b.client).PutPolicy(ctx, policy, "")
 		_, queuedErr := b.client.Persist(ctx, "/queued", false)
 		_, replacedErr := b.client.Persist(ctx, "/replaced", false)
-		return errors.Join(policyErr, queuedErr, replacedErr,
-			b.client.SetAttr(ctx, "/ttl", ttl), b.client.SetAttr(ctx, "/ttl2", ttl))
+		return errors.Join(policyErr, queuedErr, replacedErr)
 	})
 
 	restore := b.backUp()
@@ -131,8 +129,8 @@ func restoredWithOrders(t *testing.T) *testCluster {
 		}
 		_, err := admin.For(b.client).RunPolicies(ctx)
 		touch := client.Attributes{ModTime: new(b.n.Now())} // This must not release anything.
-		return errors.Join(err, b.client.SetAttr(ctx, "/ttl", touch), b.client.SetAttr(ctx, "/queued", touch),
-			b.client.SetAttr(ctx, "/ttl2", ttl), b.client.WriteFile(ctx, "/fresh", []byte("333"), async))
+		return errors.Join(err, b.client.SetAttr(ctx, "/queued", touch),
+			b.client.WriteFile(ctx, "/fresh", []byte("333"), async))
 	})
 
 	leader := b.c.Leader()
@@ -140,10 +138,10 @@ func restoredWithOrders(t *testing.T) *testCluster {
 	b.restart(leader)
 	b.advance(time.Minute)
 
-	b.wantObjects(0, "queued", "ttl2", "other/new")
-	b.wantObjects(1, "out/old", "ttl", "logs/old")
+	b.wantObjects(0, "queued", "other/new")
+	b.wantObjects(1, "out/old", "logs/old")
 	b.wantObjects(3, "out/new", "logs/new", "replaced", "fresh")
-	b.wantHeld("job 1", "policy expire", "persist /queued", "persist /replaced", "ttl /ttl")
+	b.wantHeld("job 1", "policy expire", "persist /queued", "persist /replaced")
 	return b
 }
 
@@ -152,12 +150,12 @@ func restoredWithOrders(t *testing.T) *testCluster {
 func TestRestoreRelease(t *testing.T) {
 	b := restoredWithOrders(t)
 	b.heldOrders(proto.HeldOrdersRequest_RELEASE, "persist", "/queued")
-	b.wantHeld("job 1", "policy expire", "persist /replaced", "ttl /ttl")
+	b.wantHeld("job 1", "policy expire", "persist /replaced")
 
 	b.heldOrders(proto.HeldOrdersRequest_RELEASE, "", "")
 	b.advance(time.Minute)
 	b.wantHeld()
-	b.wantObjects(0, "out/new", "logs/new", "ttl")
+	b.wantObjects(0, "out/new", "logs/new")
 	b.wantObjects(2, "queued")
 	b.wantObjects(3, "replaced")
 }
@@ -170,7 +168,7 @@ func TestRestoreDiscard(t *testing.T) {
 
 	b.wantHeld()
 	b.wantObjects(0, "queued")
-	b.wantObjects(1, "out/old", "ttl", "logs/old")
+	b.wantObjects(1, "out/old", "logs/old")
 	b.wantObjects(3, "out/new", "logs/new", "replaced")
 	b.wantContent("/queued", []byte("22"))
 	b.wantLength(3, "/replaced")
@@ -255,31 +253,6 @@ func TestRestoreDistrustsMetadata(t *testing.T) {
 	b.c.CrashMaster(0)
 	b.restart(0)
 	b.wantLength(3, "/c/old", "/c/new")
-}
-
-// TestRestoreTTLStaysHeld checks that writing a file does not put its old TTL into force.
-func TestRestoreTTLStaysHeld(t *testing.T) {
-	b := restoredWithOrders(t)
-	b.step("overwrite", func(ctx context.Context) error {
-		return b.client.WriteFile(ctx, "/ttl", []byte("4444"), client.WithWriteType(dfs.WriteThrough))
-	})
-	b.advance(time.Minute)
-	b.wantObjects(4, "ttl")
-
-	b.heldOrders(proto.HeldOrdersRequest_RELEASE, "ttl", "")
-	b.advance(time.Minute)
-	b.wantObjects(0, "ttl")
-}
-
-// TestRestoreMoveOmitsHeldTTL checks that a job does not give a held TTL to the file that it makes.
-func TestRestoreMoveOmitsHeldTTL(t *testing.T) {
-	b := restoredWithOrders(t)
-	b.step("mount", func(ctx context.Context) error {
-		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/cold", URI: storeURI})
-	})
-	b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Move, Paths: []string{"/ttl"}, Target: "/cold/moved"}))
-	b.advance(time.Minute)
-	b.wantObjects(1, "moved")
 }
 
 // TestRestoreHoldsHidingFiles checks that a file that was cache-only in the backup is reported if

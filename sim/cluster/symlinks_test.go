@@ -89,7 +89,7 @@ func TestPlantedSymlinks(t *testing.T) {
 	})
 }
 
-// TestRemovalsStopAtSymlinks checks that neither a recursive removal nor a TTL reaches a target.
+// TestRemovalsStopAtSymlinks checks that a recursive removal does not reach a target.
 func TestRemovalsStopAtSymlinks(t *testing.T) {
 	onBothStores(t, func(s *sharedStore) {
 		for _, name := range []string{"/m/in/link/", "/m/in"} {
@@ -97,11 +97,6 @@ func TestRemovalsStopAtSymlinks(t *testing.T) {
 			s.check(s.client.Remove(s.ctx, name, client.RemoveOptions{Recursive: true, Force: true}))
 			s.wantInStore("/m/real/f", true)
 		}
-
-		s.linkToFile()
-		s.check(s.client.SetTTL(s.ctx, "/m/in/link", time.Second, dfs.TTLDelete))
-		s.wait()
-		s.wantInStore("/m/real/f", true)
 	})
 }
 

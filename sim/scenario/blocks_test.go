@@ -52,7 +52,7 @@ func TestCheckBlocks(t *testing.T) {
 
 	ok(t, r.checker.Step(t.Context(), 10*time.Second))
 	n := len(r.checker.HeldBlocks())
-	if n < 5 || n > 11 { // Some files have a TTL that has already evicted their blocks.
+	if n != 11 {
 		t.Fatalf("workers hold %d blocks for 11 files", n)
 	}
 

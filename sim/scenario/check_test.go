@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
-	"github.com/forebay/forebay/sim/scenario/internal/checks"
 	"github.com/forebay/forebay/sim/scenario/internal/faults"
 	"github.com/forebay/forebay/sim/scenario/internal/ops"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
@@ -79,10 +78,6 @@ func TestFinalCheck(t *testing.T) {
 		{"an extra entry", func(ctx context.Context, u *user.User) error {
 			return u.Client.Mkdir(ctx, string(u.Home().Join("unexpected")))
 		}, []string{"unexpected"}},
-		{"a file outlives its TTL briefly", func(_ context.Context, u *user.User) error {
-			u.TTLs = append(u.TTLs, user.ExpiringFile{Path: first(u), Expiry: 0})
-			return nil
-		}, nil}, // the master has 30 seconds to delete it
 		{"never persisted", func(ctx context.Context, u *user.User) error {
 			p := u.NewPath("")
 			f := u.NewFile(p, 100)
@@ -116,33 +111,12 @@ func TestFinalCheck(t *testing.T) {
 				ok(t, ops.ByName["write"](ctx, u))
 				ok(t, c.harm(ctx, u))
 			})
-			if len(c.want) == 0 && r.ViolationCount > 0 {
-				t.Errorf("unexpected violations %q", r.Violations)
-			}
-
 			for _, want := range c.want {
 				if !slices.ContainsFunc(r.Violations, func(v string) bool { return strings.Contains(v, want) }) {
 					t.Errorf("no violation contains %q: %q", want, r.Violations)
 				}
 			}
 		})
-	}
-}
-
-// TestExpired checks that an expired file that still exists is a violation only after 30 seconds.
-func TestExpired(t *testing.T) {
-	r := inCluster(t, 1, func(ctx context.Context, u *user.User) {
-		j := &checks.Final{User: u}
-		now := u.Run.World.Sched.Elapsed()
-		j.CheckExpired(u, user.ExpiringFile{Path: spec.SharedPath(0), Expiry: now - 29*time.Second})
-		if u.Run.Violations.Count > 0 {
-			t.Errorf("too early: %v", u.Run.Violations.Count)
-		}
-		j.CheckExpired(u, user.ExpiringFile{Path: "/mortal/gone", Expiry: now - time.Minute})
-		j.CheckExpired(u, user.ExpiringFile{Path: spec.SharedPath(0), Expiry: now - 31*time.Second})
-	})
-	if r.ViolationCount != 1 || !strings.Contains(r.Violations[0], "expired at") {
-		t.Errorf("%q", r.Violations)
 	}
 }
 

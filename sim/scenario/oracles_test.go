@@ -199,7 +199,7 @@ func TestModelTracksOperations(t *testing.T) {
 
 			for range 6 {
 				if err := ops.ByName[name](ctx, u); err != nil && name != "contended-create" &&
-					name != "register-read" && name != "ttl" {
+					name != "register-read" {
 					t.Errorf("%s: %v", name, err)
 				}
 			}

@@ -31,7 +31,7 @@ func TestAPIIsSmall(t *testing.T) {
 // TestOptionsAreTypedByCall checks which calls the compiler allows for an option of each type.
 func TestOptionsAreTypedByCall(t *testing.T) {
 	for want, constructor := range map[string]any{
-		"Copy Create CreateEmpty WriteFile":                  client.WithTTL,
+		"Copy Create CreateEmpty WriteFile":                  client.WithBlockSize,
 		"Copy Create CreateEmpty Mkdir WriteFile":            client.WithMode,
 		"Copy Create CreateEmpty Mkdir Symlink WriteFile":    client.WithParents,
 		"Copy Create CreateEmpty Rename WriteFile":           client.WithIfVersion,

@@ -44,8 +44,6 @@ func remove(r *pb.Remove) *pb.Operation {
 func namespaceCalls() []call {
 	const name = "user.a"
 	stamp := time.Unix(12, 34)
-	ttl := time.Hour
-	action := dfs.TTLAction(1)
 	return []call{
 		{"mkdir", func(ctx context.Context, c *client.Client) error { return c.Mkdir(ctx, "/a") },
 			&pb.Operation{
@@ -108,9 +106,6 @@ func namespaceCalls() []call {
 			[]string{"set attributes", "/a"}, false},
 		{"unpin", func(ctx context.Context, c *client.Client) error { return c.Unpin(ctx, "/a") },
 			setAttribute(&pb.SetAttribute{Path: "/a", Recursive: true, Pinned: new(false)}),
-			[]string{"set attributes"}, false},
-		{"time to live", func(ctx context.Context, c *client.Client) error { return c.SetTTL(ctx, "/a", ttl, action) },
-			setAttribute(&pb.SetAttribute{Path: "/a", Ttl: new(int64(ttl)), TtlAction: new(pb.TTLAction(action))}),
 			[]string{"set attributes"}, false},
 		{"times and owner", func(ctx context.Context, c *client.Client) error {
 			return c.SetAttr(ctx, "/a",

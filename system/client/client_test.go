@@ -385,7 +385,7 @@ func testSessionExpires(t *testing.T) {
 	}
 }
 
-// TestNamespace exercises copying, TTLs, pinning, extended attributes, walking and removal.
+// TestNamespace exercises copying, pinning, extended attributes, walking and removal.
 func TestNamespace(t *testing.T) { testenv.Virtual(t, testNamespace) }
 
 func testNamespace(t *testing.T) {
@@ -394,13 +394,11 @@ func testNamespace(t *testing.T) {
 	c.ok(fsys.Mkdir(c.ctx, "/a/b/c", client.WithParents(), client.WithMode(0o700)))
 	c.ok(fsys.WriteFile(c.ctx, "/a/b/f", []byte("hello")))
 	c.ok(fsys.Copy(c.ctx, "/a/b/f", "/a/b/g"))
-	ttl := 5 * time.Hour
-	c.ok(fsys.SetTTL(c.ctx, "/a/b/f", ttl, dfs.TTLFree))
 	c.ok(fsys.Pin(c.ctx, "/a/b/f"))
 	s, err := fsys.Stat(c.ctx, "/a/b/f")
 	c.ok(err)
-	if !s.Pinned || s.TTL != ttl || s.TTLAction != dfs.TTLFree {
-		t.Errorf("pinned %v, TTL %v %v", s.Pinned, s.TTL, s.TTLAction)
+	if !s.Pinned {
+		t.Error("the file is not pinned")
 	}
 
 	c.ok(fsys.Unpin(c.ctx, "/a/b/f"))

@@ -109,8 +109,7 @@ type Writer struct{ w *blockio.Writer }
 // is given. If ctx ends before Close, the new content is discarded.
 //
 // Options: WithAtomic, WithBlockSize, WithDurableReplicas, WithIfVersion, WithMode, WithModTime,
-// WithOverwrite, WithParents, WithProperties, WithReplication, WithTTL, WithWriteType,
-// WithoutTakeover.
+// WithOverwrite, WithParents, WithProperties, WithReplication, WithWriteType, WithoutTakeover.
 func (c *Client) Create(ctx context.Context, name string, opts ...CreateOption) (*Writer, error) {
 	w, err := c.p.Data.Create(ctx, clean(name), option.Apply(c.withMode(0o644), opts))
 	if err != nil {

@@ -251,14 +251,14 @@ func testConfigDefaults(t *testing.T) {
 			o = option.Apply(o, []option.Any{
 				WithWriteType(dfs.WriteMustCache), WithReadType(dfs.ReadNoCache), WithBlockSize(7),
 				WithDurableReplicas(3), WithReplication(1, 4),
-				WithMode(0o600), WithOverwrite(), WithParents(), WithTTL(time.Hour, dfs.TTLFree),
+				WithMode(0o600), WithOverwrite(), WithParents(),
 				WithSyncInterval(0), WithLocations(),
 			})
 
 			want := options{
 				ReadType: dfs.ReadNoCache, WriteType: dfs.WriteMustCache, BlockSize: 7, DurableReplicas: 3,
 				MinReplicas: 1, MaxReplicas: 4,
-				Mode: 0o600, Overwrite: true, Parents: true, TTL: time.Hour, TTLAction: dfs.TTLFree,
+				Mode: 0o600, Overwrite: true, Parents: true,
 				StatOptions: session.StatOptions{Locations: true, SyncInterval: o.SyncInterval},
 			}
 

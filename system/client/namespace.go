@@ -251,8 +251,6 @@ type Attributes struct {
 	Group          *string
 	ModTime        *time.Time
 	Pinned         *bool
-	TTL            *time.Duration // 0 removes the TTL
-	TTLAction      *dfs.TTLAction
 	ReplicationMin *int32
 	ReplicationMax *int32
 	// Only makes SetAttr return Stale if the path leads to another inode. Zero matches any.
@@ -288,10 +286,4 @@ func (c *Client) Pin(ctx context.Context, name string) error {
 // Unpin undoes Pin.
 func (c *Client) Unpin(ctx context.Context, name string) error {
 	return c.SetAttr(ctx, name, Attributes{Recursive: true, Pinned: new(false)})
-}
-
-// SetTTL sets the time to live of the named file and the action taken when that time expires. A ttl
-// of zero removes the time to live.
-func (c *Client) SetTTL(ctx context.Context, name string, ttl time.Duration, action dfs.TTLAction) error {
-	return c.SetAttr(ctx, name, Attributes{TTL: &ttl, TTLAction: &action})
 }

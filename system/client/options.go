@@ -180,11 +180,6 @@ func WithImplicitParents() SymlinkOption {
 	return option.Func(func(o *options) { o.Parents, o.ImplicitParents = true, true })
 }
 
-// WithTTL sets the time to live of a new file, and the action taken when it expires.
-func WithTTL(ttl time.Duration, action dfs.TTLAction) CreateOption {
-	return option.Func(func(o *options) { o.TTL, o.TTLAction = ttl, action })
-}
-
 // WithSyncInterval overrides the sync interval of the under-store mount: metadata older than d is
 // first compared with the under store. Zero always compares. d may also be dfs.SyncAuto or
 // dfs.SyncNever.

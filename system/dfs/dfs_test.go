@@ -147,9 +147,9 @@ func TestTypesParseTheirNames(t *testing.T) {
 		}
 	}
 
-	if _, err := ParseTTLAction("EXPLODE"); !IsKind(err, InvalidArgument) ||
-		!strings.Contains(err.Error(), "DELETE, FREE") {
-		t.Errorf("unknown action: %v", err)
+	if _, err := ParseReadType("EXPLODE"); !IsKind(err, InvalidArgument) ||
+		!strings.Contains(err.Error(), "CACHE, CACHE_PROMOTE") {
+		t.Errorf("unknown read type: %v", err)
 	}
 	if WriteType(9).String() != "type 9" || PersistState(1).String() != "TO_BE_PERSISTED" {
 		t.Error("names")

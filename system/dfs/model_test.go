@@ -41,10 +41,10 @@ func TestKindsAreAppendOnly(t *testing.T) {
 		t.Errorf("a kind of a newer build is %q", got)
 	}
 
-	for i, name := range [][]string{readTypeNames, writeTypeNames, persistNames, ttlNames} {
+	for i, name := range [][]string{readTypeNames, writeTypeNames, persistNames} {
 		want := [][]string{
 			{"CACHE", "CACHE_PROMOTE", "NO_CACHE"}, {"CACHE_THROUGH", "MUST_CACHE", "THROUGH", "ASYNC_THROUGH"},
-			{"NOT_PERSISTED", "TO_BE_PERSISTED", "PERSISTED"}, {"DELETE", "FREE"},
+			{"NOT_PERSISTED", "TO_BE_PERSISTED", "PERSISTED"},
 		}[i]
 		if fmt.Sprint(name) != fmt.Sprint(want) {
 			t.Errorf("the numbers of %v changed their names to %v", want, name)

@@ -49,20 +49,10 @@ const (
 	Persisted                         // in the under store
 )
 
-// TTLAction is the action taken when a TTL expires.
-type TTLAction uint8
-
-// The TTL actions.
-const (
-	TTLDelete TTLAction = iota // delete the file, also from the under store
-	TTLFree                    // drop cached copies only
-)
-
 var (
 	readTypeNames  = []string{"CACHE", "CACHE_PROMOTE", "NO_CACHE"}
 	writeTypeNames = []string{"CACHE_THROUGH", "MUST_CACHE", "THROUGH", "ASYNC_THROUGH"}
 	persistNames   = []string{"NOT_PERSISTED", "TO_BE_PERSISTED", "PERSISTED"}
-	ttlNames       = []string{"DELETE", "FREE"}
 )
 
 // String returns the name used in configuration.
@@ -74,9 +64,6 @@ func (t WriteType) String() string { return nameAt(writeTypeNames, int(t)) }
 // String returns the state's name.
 func (s PersistState) String() string { return nameAt(persistNames, int(s)) }
 
-// String returns the action's name.
-func (a TTLAction) String() string { return nameAt(ttlNames, int(a)) }
-
 // ParseReadType parses a read type's name, ignoring case.
 func ParseReadType(s string) (ReadType, error) {
 	i, err := indexOf(readTypeNames, s, "read type")
@@ -87,12 +74,6 @@ func ParseReadType(s string) (ReadType, error) {
 func ParseWriteType(s string) (WriteType, error) {
 	i, err := indexOf(writeTypeNames, s, "write type")
 	return WriteType(i), err
-}
-
-// ParseTTLAction parses a TTL action's name, ignoring case.
-func ParseTTLAction(s string) (TTLAction, error) {
-	i, err := indexOf(ttlNames, s, "TTL action")
-	return TTLAction(i), err
 }
 
 // nameAt returns names[i], or a placeholder for an unknown value.
@@ -147,8 +128,6 @@ type FileStatus struct {
 	ReplicationMin     int32
 	ReplicationMax     int32 // 0 means no limit
 	ReplicationDurable int32
-	TTL                time.Duration // 0 means none
-	TTLAction          TTLAction
 	Xattr              map[string][]byte
 	Fingerprint        string // identifies this version's content in the under store
 	ObjectStore        string // the URI scheme of the under store, if that keeps properties

@@ -77,7 +77,6 @@ func TestRESTMetadata(t *testing.T) {
 		step{"PUT /files?path=/data/a/b/f", "12345", 204, ""},
 		step{"PATCH /status?path=/data/a/b/f", `{"mode":"600","pinned":true}`, 204, ""},
 		step{"PATCH /status?path=/data/a/b/f", `{"owner":"root"}`, 403, ""},
-		step{"PATCH /status?path=/data/a/b/f", `{"ttl":"soon"}`, 422, "want a duration"},
 		step{"PUT /xattrs?path=/data/a/b/f&name=user.k", `{"value":"dg=="}`, 204, ""},
 		step{"POST /rename?path=/data/a/b/f&target=/data/a/g", "", 204, ""},
 		step{"POST /rename?path=/data/a/b&target=/data/a/g", "", 409, ""},

@@ -164,6 +164,19 @@ func Matches(p *proto.Policy, s *dfs.FileStatus, now time.Time) (fits bool, why 
 // NeedsAccessTime reports whether a policy has a condition on reads.
 func NeedsAccessTime(p *proto.Policy) bool { return p.UnreadNs > 0 || p.ReadNs > 0 }
 
+// RemovesOrMoves reports whether a policy, which may be nil, takes files away from their paths.
+func RemovesOrMoves(p *proto.Policy) bool { return p.GetExpire() || p.GetMoveTo() != "" }
+
+// PolicyNamed returns the policy with the given name, or nil.
+func PolicyNamed(all []*proto.Policy, name string) *proto.Policy {
+	for _, p := range all {
+		if p.Name == name {
+			return p
+		}
+	}
+	return nil
+}
+
 // DescribeActions lists a policy's actions for display.
 func DescribeActions(p *proto.Policy) string {
 	var out []string

@@ -31,8 +31,21 @@ func (s *Scheduler) Policies() *proto.PolicySet { return gproto.Clone(s.policies
 // It returns InvalidArgument for an invalid policy or a cycle, NotFound if before does not exist,
 // and ResourceExhausted beyond MaxPolicies.
 func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, owner *proto.Identity) error {
-	if err := cmp.Or(CheckPolicy(p), checkOwner(owner)); err != nil {
+	all, err := s.PoliciesWith(p, before)
+	if err := cmp.Or(err, checkOwner(owner)); err != nil {
 		return err
+	}
+
+	s.policies.Policies, s.policies.Owner = all, owner
+	s.RunPolicies(now)
+	s.markBoundary()
+	return nil
+}
+
+// PoliciesWith returns the list of policies that PutPolicy would make, or its error.
+func (s *Scheduler) PoliciesWith(p *proto.Policy, before string) ([]*proto.Policy, error) {
+	if err := CheckPolicy(p); err != nil {
+		return nil, err
 	}
 	if p.Held { // Putting a policy is a new order.
 		p = gproto.CloneOf(p)
@@ -51,7 +64,7 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 		}
 		at = slices.IndexFunc(all, func(q *proto.Policy) bool { return q.Name == before })
 		if at < 0 {
-			return noPolicy("add policy before", before)
+			return nil, noPolicy("add policy before", before)
 		}
 		all = slices.Insert(all, at, p)
 	} else if at >= 0 {
@@ -61,22 +74,15 @@ func (s *Scheduler) PutPolicy(now time.Time, p *proto.Policy, before string, own
 	}
 
 	if len(all) > MaxPolicies {
-		return dfs.Errorf(dfs.ResourceExhausted, "add policy", p.Name,
+		return nil, dfs.Errorf(dfs.ResourceExhausted, "add policy", p.Name,
 			"there are already %d policies: remove or combine some", MaxPolicies)
 	}
 
 	set := &proto.PolicySet{Policies: all}
 	if err := dfs.CheckSize("the list of policies", set.SizeVT(), maxPoliciesBytes); err != nil {
-		return dfs.Wrap(err, "add policy", p.Name)
+		return nil, dfs.Wrap(err, "add policy", p.Name)
 	}
-	if err := checkCycles(all); err != nil {
-		return err
-	}
-
-	s.policies.Policies, s.policies.Owner = all, owner
-	s.RunPolicies(now)
-	s.markBoundary()
-	return nil
+	return all, checkCycles(all)
 }
 
 // RemovePolicy removes a policy without undoing its effects.

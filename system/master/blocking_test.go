@@ -157,33 +157,6 @@ func TestOldVersionIsRemovedFromStore(t *testing.T) {
 	}
 }
 
-// TestTTLSparesOnlyCopies checks that the FREE action of a TTL does not drop unpersisted data.
-func TestTTLSparesOnlyCopies(t *testing.T) { testenv.Virtual(t, testTTLSparesOnlyCopies) }
-
-func testTTLSparesOnlyCopies(t *testing.T) {
-	r := newRig(t)
-	r.must(opMount("/m", "mem://a", false))
-	w := &fakeWorker{t: t, c: proto.NewBlocksClient(r.serve(t)), id: "w1"}
-	w.register(nil)
-	s := r.must(opCreate("/only", dfs.WriteMustCache)).Status
-	r.must(opComplete(s, dfs.WriteMustCache, 4, "w1"))
-
-	ttl := int64(time.Millisecond)
-	free := proto.TTLAction(dfs.TTLFree)
-	r.must(&proto.Operation{
-		Kind: &proto.Operation_SetAttribute{
-			SetAttribute: &proto.SetAttribute{Path: "/only", Ttl: &ttl, TtlAction: &free},
-		},
-	})
-
-	r.until("the TTL is cleared", func() bool { return r.must(opStat("/only")).Status.Ttl == 0 })
-	for _, c := range w.heartbeat(&proto.HeartbeatRequest{}).Commands {
-		if c.Action == proto.WorkerCommand_FREE {
-			t.Error("the only copy was freed")
-		}
-	}
-}
-
 // TestStuckFilesDoNotBlockOthers checks that a file is persisted even if it is queued behind more
 // than MaxInFlight files that cannot be persisted.
 func TestStuckFilesDoNotBlockOthers(t *testing.T) {

@@ -276,64 +276,6 @@ func testPurgeOfManyLinks(t *testing.T) {
 	}
 }
 
-// TestTTLRemovesAllLinks checks that a TTL removes all links of a file and its object, and nothing
-// else.
-func TestTTLRemovesAllLinks(t *testing.T) {
-	onVirtualTime(t, func(r *rig) {
-		r.must(opMount("/m", "mem://a", false))
-		for _, name := range []string{"f", "stays"} {
-			if _, err := r.store(name, "data"); err != nil {
-				t.Error(err)
-			}
-			r.must(opStat("/m/" + name))
-		}
-
-		r.must(opMkdir("/m/d"))
-		for _, name := range []string{"/m/g", "/m/d/h"} {
-			r.must(opLink("/m/f", name))
-		}
-
-		ttl := int64(time.Second)
-		action := proto.TTLAction(dfs.TTLDelete)
-		r.must(&proto.Operation{
-			Kind: &proto.Operation_SetAttribute{
-				SetAttribute: &proto.SetAttribute{Path: "/m/d/h", Ttl: &ttl, TtlAction: &action},
-			},
-		})
-
-		r.sleep(20 * time.Second)
-		if got, below := entryNames(r.must(opListNow("/m"))),
-			entryNames(r.must(opListNow("/m/d"))); got != "d/ stays" ||
-			below != "empty" {
-			t.Errorf("the root has %q, and the directory has %q", got, below)
-		}
-
-		for _, name := range []string{"f", "g", "d/h"} {
-			if got := r.inStore(name); got != "nothing" {
-				t.Errorf("the store has %q at %s", got, name)
-			}
-		}
-	})
-}
-
-// TestTTLOfLinksOutsideMounts checks that a hard-linked file without an under store expires too.
-func TestTTLOfLinksOutsideMounts(t *testing.T) {
-	onVirtualTime(t, func(r *rig) {
-		create := opCreate("/f", dfs.WriteMustCache)
-		create.GetCreateFile().Empty = true
-		r.must(create)
-		r.must(opLink("/f", "/g"))
-		r.must(&proto.Operation{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{
-			Path: "/f", Ttl: new(int64(time.Second)), TtlAction: new(proto.TTLAction(dfs.TTLDelete)),
-		}}})
-
-		r.sleep(20 * time.Second)
-		if got := entryNames(r.must(opList("/"))); got != "empty" {
-			t.Errorf("the root has %q", got)
-		}
-	})
-}
-
 // TestSwapDuringStoreOutage checks that removing a primary link during an under-store outage
 // loses no link, with or without a failover.
 func TestSwapDuringStoreOutage(t *testing.T) {

@@ -256,6 +256,10 @@ func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*p
 	res := &proto.PoliciesResponse{}
 	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) (err error) {
 		switch {
+		case r.Put != nil && r.DryRun:
+			res.Set = &proto.PolicySet{}
+			res.Set.Policies, err = all.PoliciesWith(r.Put, r.Before)
+			return err
 		case r.Put != nil:
 			err = all.PutPolicy(now, r.Put, r.Before, r.Identity)
 		case r.Remove != "":
@@ -263,6 +267,7 @@ func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*p
 		case r.Run:
 			all.RunPolicies(now)
 		}
+
 		res.Set = all.Policies()
 		return err
 	})

@@ -180,7 +180,6 @@ func (m *Master) assemble(l *leader) error {
 // one that hangs in an under store does not delay the others.
 func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("purge", purgeInterval, l.executor.Purge)
-	l.Every("expire-ttls", scanInterval, l.executor.ExpireTTLs)
 	l.Every("check-workers", scanInterval, l.workerCheck())
 	l.Every("maintain-roster", m.cfg.WorkerLostAfter/3, l.blocks.MaintainRoster())
 	l.Every("release-snapshot-pins", scanInterval, l.blocks.ReleaseSnapshotPins)

@@ -191,41 +191,6 @@ func testSessionExpiry(t *testing.T) {
 	}
 }
 
-func TestTTL(t *testing.T) { testenv.Virtual(t, testTTL) }
-
-func testTTL(t *testing.T) {
-	r := newRig(t)
-	r.must(opMount("/m", "mem://a", false))
-	if _, err := r.store("f", "data"); err != nil {
-		t.Fatal(err)
-	}
-
-	r.must(opStat("/m/f"))
-	ttl := int64(time.Millisecond)
-	del := proto.TTLAction(dfs.TTLDelete)
-	set := &proto.Operation{
-		Kind: &proto.Operation_SetAttribute{
-			SetAttribute: &proto.SetAttribute{Path: "/m/f", Ttl: &ttl, TtlAction: &del},
-		},
-	}
-
-	r.must(set)
-	r.until("the file is removed from the under store", func() bool {
-		_, err := r.space.Open(r.h, "a").Stat(context.Background(), "f")
-		return dfs.IsKind(err, dfs.NotFound)
-	})
-	s := r.must(opCreate("/keep", dfs.WriteMustCache)).Status
-	r.must(opComplete(s, dfs.WriteMustCache, 0, ""))
-
-	free := proto.TTLAction(dfs.TTLFree)
-	r.must(&proto.Operation{
-		Kind: &proto.Operation_SetAttribute{
-			SetAttribute: &proto.SetAttribute{Path: "/keep", Ttl: &ttl, TtlAction: &free},
-		},
-	})
-	r.until("the TTL is cleared", func() bool { return r.must(opStat("/keep")).Status.Ttl == 0 })
-}
-
 func TestRecursiveRemovalIsPurged(t *testing.T) { testenv.Virtual(t, testRecursiveRemovalIsPurged) }
 
 func testRecursiveRemovalIsPurged(t *testing.T) {

@@ -65,7 +65,6 @@ func TestAttributesSentToStore(t *testing.T) {
 		"group":  {"/m/f", &proto.SetAttribute{Group: ptr("staff")}, []string{"f"}},
 		"time":   {"/m/f", &proto.SetAttribute{ModTime: ptr(int64(5))}, []string{"f"}},
 		"pinned": {"/m/f", &proto.SetAttribute{Pinned: ptr(true)}, nil},
-		"ttl":    {"/m/f", &proto.SetAttribute{Ttl: ptr(int64(time.Hour))}, nil},
 		"replication": {
 			"/m/f", &proto.SetAttribute{ReplicationMin: ptr(int32(2)), ReplicationMax: ptr(int32(3))}, nil,
 		},
@@ -142,11 +141,6 @@ func testRejectedAttributesSkipStore(t *testing.T) {
 		"missing":            {opMode("/m/none", 0o600, false), dfs.NotFound},
 		"missing, recursive": {opMode("/m/none", 0o600, true), dfs.NotFound},
 		"below a file":       {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
-		"TTL of a dir":       {opSet("/m/d", &proto.SetAttribute{Ttl: ptr(int64(1))}), dfs.InvalidArgument},
-		"negative TTL":       {opSet("/m/d/f", &proto.SetAttribute{Ttl: ptr(int64(-1))}), dfs.InvalidArgument},
-		"unknown action": {
-			opSet("/m/d/f", &proto.SetAttribute{TtlAction: ptr(proto.TTLAction(99))}), dfs.InvalidArgument,
-		},
 		"minimum above maximum": {
 			opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: ptr(int32(3)), ReplicationMax: ptr(int32(2))}),
 			dfs.InvalidArgument,

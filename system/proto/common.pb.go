@@ -223,52 +223,6 @@ func (PersistState) EnumDescriptor() ([]byte, []int) {
 	return file_forebay_v1_common_proto_rawDescGZIP(), []int{3}
 }
 
-type TTLAction int32
-
-const (
-	TTLAction_TTL_ACTION_DELETE TTLAction = 0
-	TTLAction_TTL_ACTION_FREE   TTLAction = 1
-)
-
-// Enum value maps for TTLAction.
-var (
-	TTLAction_name = map[int32]string{
-		0: "TTL_ACTION_DELETE",
-		1: "TTL_ACTION_FREE",
-	}
-	TTLAction_value = map[string]int32{
-		"TTL_ACTION_DELETE": 0,
-		"TTL_ACTION_FREE":   1,
-	}
-)
-
-func (x TTLAction) Enum() *TTLAction {
-	p := new(TTLAction)
-	*p = x
-	return p
-}
-
-func (x TTLAction) String() string {
-	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
-}
-
-func (TTLAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_forebay_v1_common_proto_enumTypes[4].Descriptor()
-}
-
-func (TTLAction) Type() protoreflect.EnumType {
-	return &file_forebay_v1_common_proto_enumTypes[4]
-}
-
-func (x TTLAction) Number() protoreflect.EnumNumber {
-	return protoreflect.EnumNumber(x)
-}
-
-// Deprecated: Use TTLAction.Descriptor instead.
-func (TTLAction) EnumDescriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{4}
-}
-
 // ErrorKind is a dfs.Kind.
 type ErrorKind int32
 
@@ -375,11 +329,11 @@ func (x ErrorKind) String() string {
 }
 
 func (ErrorKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_forebay_v1_common_proto_enumTypes[5].Descriptor()
+	return file_forebay_v1_common_proto_enumTypes[4].Descriptor()
 }
 
 func (ErrorKind) Type() protoreflect.EnumType {
-	return &file_forebay_v1_common_proto_enumTypes[5]
+	return &file_forebay_v1_common_proto_enumTypes[4]
 }
 
 func (x ErrorKind) Number() protoreflect.EnumNumber {
@@ -388,7 +342,7 @@ func (x ErrorKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ErrorKind.Descriptor instead.
 func (ErrorKind) EnumDescriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{5}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{4}
 }
 
 // Error is a dfs.Error. It is carried in results, and as a detail of a gRPC status.
@@ -622,8 +576,6 @@ type FileStatus struct {
 	ReplicationMin     int32                  `protobuf:"varint,17,opt,name=replication_min,json=replicationMin,proto3" json:"replication_min,omitempty"`
 	ReplicationMax     int32                  `protobuf:"varint,18,opt,name=replication_max,json=replicationMax,proto3" json:"replication_max,omitempty"`
 	ReplicationDurable int32                  `protobuf:"varint,19,opt,name=replication_durable,json=replicationDurable,proto3" json:"replication_durable,omitempty"`
-	Ttl                int64                  `protobuf:"varint,20,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	TtlAction          TTLAction              `protobuf:"varint,21,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction" json:"ttl_action,omitempty"`
 	Xattr              map[string][]byte      `protobuf:"bytes,22,rep,name=xattr,proto3" json:"xattr,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Fingerprint        string                 `protobuf:"bytes,23,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	ObjectStore        string                 `protobuf:"bytes,40,opt,name=object_store,json=objectStore,proto3" json:"object_store,omitempty"`    // the URI scheme of the under store, if that keeps properties
@@ -804,20 +756,6 @@ func (x *FileStatus) GetReplicationDurable() int32 {
 		return x.ReplicationDurable
 	}
 	return 0
-}
-
-func (x *FileStatus) GetTtl() int64 {
-	if x != nil {
-		return x.Ttl
-	}
-	return 0
-}
-
-func (x *FileStatus) GetTtlAction() TTLAction {
-	if x != nil {
-		return x.TtlAction
-	}
-	return TTLAction_TTL_ACTION_DELETE
 }
 
 func (x *FileStatus) GetXattr() map[string][]byte {
@@ -1949,7 +1887,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\x9a\t\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xd2\b\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1973,10 +1911,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x06pinned\x18\x10 \x01(\bR\x06pinned\x12'\n" +
 	"\x0freplication_min\x18\x11 \x01(\x05R\x0ereplicationMin\x12'\n" +
 	"\x0freplication_max\x18\x12 \x01(\x05R\x0ereplicationMax\x12/\n" +
-	"\x13replication_durable\x18\x13 \x01(\x05R\x12replicationDurable\x12\x10\n" +
-	"\x03ttl\x18\x14 \x01(\x03R\x03ttl\x124\n" +
-	"\n" +
-	"ttl_action\x18\x15 \x01(\x0e2\x15.forebay.v1.TTLActionR\tttlAction\x127\n" +
+	"\x13replication_durable\x18\x13 \x01(\x05R\x12replicationDurable\x127\n" +
 	"\x05xattr\x18\x16 \x03(\v2!.forebay.v1.FileStatus.XattrEntryR\x05xattr\x12 \n" +
 	"\vfingerprint\x18\x17 \x01(\tR\vfingerprint\x12!\n" +
 	"\fobject_store\x18( \x01(\tR\vobjectStore\x12#\n" +
@@ -2108,10 +2043,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\fPersistState\x12\x1f\n" +
 	"\x1bPERSIST_STATE_NOT_PERSISTED\x10\x00\x12!\n" +
 	"\x1dPERSIST_STATE_TO_BE_PERSISTED\x10\x01\x12\x1b\n" +
-	"\x17PERSIST_STATE_PERSISTED\x10\x02*7\n" +
-	"\tTTLAction\x12\x15\n" +
-	"\x11TTL_ACTION_DELETE\x10\x00\x12\x13\n" +
-	"\x0fTTL_ACTION_FREE\x10\x01*\x93\x06\n" +
+	"\x17PERSIST_STATE_PERSISTED\x10\x02*\x93\x06\n" +
 	"\tErrorKind\x12\x16\n" +
 	"\x12ERROR_KIND_UNKNOWN\x10\x00\x12\x18\n" +
 	"\x14ERROR_KIND_NOT_FOUND\x10\x01\x12\x1d\n" +
@@ -2155,53 +2087,51 @@ func file_forebay_v1_common_proto_rawDescGZIP() []byte {
 	return file_forebay_v1_common_proto_rawDescData
 }
 
-var file_forebay_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_forebay_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
 var file_forebay_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_forebay_v1_common_proto_goTypes = []any{
 	(FileType)(0),                 // 0: forebay.v1.FileType
 	(ReadType)(0),                 // 1: forebay.v1.ReadType
 	(WriteType)(0),                // 2: forebay.v1.WriteType
 	(PersistState)(0),             // 3: forebay.v1.PersistState
-	(TTLAction)(0),                // 4: forebay.v1.TTLAction
-	(ErrorKind)(0),                // 5: forebay.v1.ErrorKind
-	(*Error)(nil),                 // 6: forebay.v1.Error
-	(*Identity)(nil),              // 7: forebay.v1.Identity
-	(*Scope)(nil),                 // 8: forebay.v1.Scope
-	(*FileStatus)(nil),            // 9: forebay.v1.FileStatus
-	(*SnapshotEntry)(nil),         // 10: forebay.v1.SnapshotEntry
-	(*Unmappable)(nil),            // 11: forebay.v1.Unmappable
-	(*UnmappableEntry)(nil),       // 12: forebay.v1.UnmappableEntry
-	(*FileAccess)(nil),            // 13: forebay.v1.FileAccess
-	(*Mount)(nil),                 // 14: forebay.v1.Mount
-	(*WorkerInfo)(nil),            // 15: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),              // 16: forebay.v1.TierInfo
-	(*Cluster)(nil),               // 17: forebay.v1.Cluster
-	(*GetDiagnosticsRequest)(nil), // 18: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),           // 19: forebay.v1.Diagnostics
-	(*PreparedWrite)(nil),         // 20: forebay.v1.PreparedWrite
-	(*ShareUsage)(nil),            // 21: forebay.v1.ShareUsage
-	(*Handover)(nil),              // 22: forebay.v1.Handover
-	nil,                           // 23: forebay.v1.FileStatus.XattrEntry
-	nil,                           // 24: forebay.v1.Mount.OptionsEntry
-	(*Diagnostics_Setting)(nil),   // 25: forebay.v1.Diagnostics.Setting
+	(ErrorKind)(0),                // 4: forebay.v1.ErrorKind
+	(*Error)(nil),                 // 5: forebay.v1.Error
+	(*Identity)(nil),              // 6: forebay.v1.Identity
+	(*Scope)(nil),                 // 7: forebay.v1.Scope
+	(*FileStatus)(nil),            // 8: forebay.v1.FileStatus
+	(*SnapshotEntry)(nil),         // 9: forebay.v1.SnapshotEntry
+	(*Unmappable)(nil),            // 10: forebay.v1.Unmappable
+	(*UnmappableEntry)(nil),       // 11: forebay.v1.UnmappableEntry
+	(*FileAccess)(nil),            // 12: forebay.v1.FileAccess
+	(*Mount)(nil),                 // 13: forebay.v1.Mount
+	(*WorkerInfo)(nil),            // 14: forebay.v1.WorkerInfo
+	(*TierInfo)(nil),              // 15: forebay.v1.TierInfo
+	(*Cluster)(nil),               // 16: forebay.v1.Cluster
+	(*GetDiagnosticsRequest)(nil), // 17: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),           // 18: forebay.v1.Diagnostics
+	(*PreparedWrite)(nil),         // 19: forebay.v1.PreparedWrite
+	(*ShareUsage)(nil),            // 20: forebay.v1.ShareUsage
+	(*Handover)(nil),              // 21: forebay.v1.Handover
+	nil,                           // 22: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 23: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 24: forebay.v1.Diagnostics.Setting
 }
 var file_forebay_v1_common_proto_depIdxs = []int32{
-	5,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
-	8,  // 1: forebay.v1.Identity.scope:type_name -> forebay.v1.Scope
+	4,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
+	7,  // 1: forebay.v1.Identity.scope:type_name -> forebay.v1.Scope
 	0,  // 2: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 3: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
-	4,  // 4: forebay.v1.FileStatus.ttl_action:type_name -> forebay.v1.TTLAction
-	23, // 5: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
-	10, // 6: forebay.v1.FileStatus.snapshot:type_name -> forebay.v1.SnapshotEntry
-	12, // 7: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	24, // 8: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
-	16, // 9: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	25, // 10: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	22, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	9,  // 5: forebay.v1.FileStatus.snapshot:type_name -> forebay.v1.SnapshotEntry
+	11, // 6: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
+	23, // 7: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	15, // 8: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
+	24, // 9: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_common_proto_init() }
@@ -2214,7 +2144,7 @@ func file_forebay_v1_common_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_common_proto_rawDesc), len(file_forebay_v1_common_proto_rawDesc)),
-			NumEnums:      6,
+			NumEnums:      5,
 			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   0,

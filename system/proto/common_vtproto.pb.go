@@ -368,20 +368,6 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			dAtA[i] = 0xb2
 		}
 	}
-	if m.TtlAction != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TtlAction))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xa8
-	}
-	if m.Ttl != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Ttl))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xa0
-	}
 	if m.ReplicationDurable != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReplicationDurable))
 		i--
@@ -1559,12 +1545,6 @@ func (m *FileStatus) SizeVT() (n int) {
 	}
 	if m.ReplicationDurable != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.ReplicationDurable))
-	}
-	if m.Ttl != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.Ttl))
-	}
-	if m.TtlAction != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.TtlAction))
 	}
 	if len(m.Xattr) > 0 {
 		for k, v := range m.Xattr {
@@ -2963,44 +2943,6 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.ReplicationDurable |= int32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 20:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Ttl", wireType)
-			}
-			m.Ttl = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Ttl |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 21:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field TtlAction", wireType)
-			}
-			m.TtlAction = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.TtlAction |= TTLAction(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -1293,9 +1293,10 @@ type PoliciesRequest struct {
 	Identity *Identity              `protobuf:"bytes,1,opt,name=identity,proto3" json:"identity,omitempty"`
 	// A policy to add. It replaces any policy with the same name, and is otherwise appended.
 	Put           *Policy `protobuf:"bytes,2,opt,name=put,proto3" json:"put,omitempty"`
-	Before        string  `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"` // with put, the name of the policy before which to insert the new one
-	Remove        string  `protobuf:"bytes,4,opt,name=remove,proto3" json:"remove,omitempty"` // the name of a policy to remove
-	Run           bool    `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`      // start a job that enforces the policies now
+	Before        string  `protobuf:"bytes,3,opt,name=before,proto3" json:"before,omitempty"`                // with put, the name of the policy before which to insert the new one
+	Remove        string  `protobuf:"bytes,4,opt,name=remove,proto3" json:"remove,omitempty"`                // the name of a policy to remove
+	Run           bool    `protobuf:"varint,5,opt,name=run,proto3" json:"run,omitempty"`                     // start a job that enforces the policies now
+	DryRun        bool    `protobuf:"varint,6,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"` // with put, change nothing, and return the policies as they would be
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1361,6 +1362,13 @@ func (x *PoliciesRequest) GetRemove() string {
 func (x *PoliciesRequest) GetRun() bool {
 	if x != nil {
 		return x.Run
+	}
+	return false
+}
+
+func (x *PoliciesRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
 	}
 	return false
 }
@@ -2932,13 +2940,14 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x05again\x18\x04 \x01(\bR\x05again\x12*\n" +
 	"\x05owner\x18\x05 \x01(\v2\x14.forebay.v1.IdentityR\x05owner\x12\x1a\n" +
 	"\benforced\x18\x06 \x01(\x03R\benforced\x12\x1a\n" +
-	"\bthorough\x18\a \x01(\bR\bthorough\"\xab\x01\n" +
+	"\bthorough\x18\a \x01(\bR\bthorough\"\xc4\x01\n" +
 	"\x0fPoliciesRequest\x120\n" +
 	"\bidentity\x18\x01 \x01(\v2\x14.forebay.v1.IdentityR\bidentity\x12$\n" +
 	"\x03put\x18\x02 \x01(\v2\x12.forebay.v1.PolicyR\x03put\x12\x16\n" +
 	"\x06before\x18\x03 \x01(\tR\x06before\x12\x16\n" +
 	"\x06remove\x18\x04 \x01(\tR\x06remove\x12\x10\n" +
-	"\x03run\x18\x05 \x01(\bR\x03run\";\n" +
+	"\x03run\x18\x05 \x01(\bR\x03run\x12\x17\n" +
+	"\adry_run\x18\x06 \x01(\bR\x06dryRun\";\n" +
 	"\x10PoliciesResponse\x12'\n" +
 	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\xd4\x04\n" +
 	"\aJobSpec\x12\x12\n" +

@@ -4632,8 +4632,6 @@ type CreateFile struct {
 	ReplicationMin     int32                  `protobuf:"varint,7,opt,name=replication_min,json=replicationMin,proto3" json:"replication_min,omitempty"`
 	ReplicationMax     int32                  `protobuf:"varint,8,opt,name=replication_max,json=replicationMax,proto3" json:"replication_max,omitempty"`
 	ReplicationDurable int32                  `protobuf:"varint,9,opt,name=replication_durable,json=replicationDurable,proto3" json:"replication_durable,omitempty"`
-	Ttl                int64                  `protobuf:"varint,10,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	TtlAction          TTLAction              `protobuf:"varint,11,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction" json:"ttl_action,omitempty"`
 	Symlink            string                 `protobuf:"bytes,12,opt,name=symlink,proto3" json:"symlink,omitempty"` // if not empty, create a symbolic link with this target
 	Special            string                 `protobuf:"bytes,13,opt,name=special,proto3" json:"special,omitempty"` // if not empty, create a FIFO, socket or device with this description
 	// Create a complete, empty file. It is persisted asynchronously unless write_type is MUST_CACHE.
@@ -4741,20 +4739,6 @@ func (x *CreateFile) GetReplicationDurable() int32 {
 		return x.ReplicationDurable
 	}
 	return 0
-}
-
-func (x *CreateFile) GetTtl() int64 {
-	if x != nil {
-		return x.Ttl
-	}
-	return 0
-}
-
-func (x *CreateFile) GetTtlAction() TTLAction {
-	if x != nil {
-		return x.TtlAction
-	}
-	return TTLAction_TTL_ACTION_DELETE
 }
 
 func (x *CreateFile) GetSymlink() string {
@@ -5366,8 +5350,6 @@ type SetAttribute struct {
 	Group          *string                `protobuf:"bytes,5,opt,name=group,proto3,oneof" json:"group,omitempty"`
 	ModTime        *int64                 `protobuf:"varint,6,opt,name=mod_time,json=modTime,proto3,oneof" json:"mod_time,omitempty"`
 	Pinned         *bool                  `protobuf:"varint,7,opt,name=pinned,proto3,oneof" json:"pinned,omitempty"`
-	Ttl            *int64                 `protobuf:"varint,8,opt,name=ttl,proto3,oneof" json:"ttl,omitempty"`
-	TtlAction      *TTLAction             `protobuf:"varint,9,opt,name=ttl_action,json=ttlAction,proto3,enum=forebay.v1.TTLAction,oneof" json:"ttl_action,omitempty"`
 	ReplicationMin *int32                 `protobuf:"varint,10,opt,name=replication_min,json=replicationMin,proto3,oneof" json:"replication_min,omitempty"`
 	ReplicationMax *int32                 `protobuf:"varint,11,opt,name=replication_max,json=replicationMax,proto3,oneof" json:"replication_max,omitempty"`
 	IfInode        uint64                 `protobuf:"varint,12,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"` // if not 0, fail with STALE unless path is this inode
@@ -5453,20 +5435,6 @@ func (x *SetAttribute) GetPinned() bool {
 		return *x.Pinned
 	}
 	return false
-}
-
-func (x *SetAttribute) GetTtl() int64 {
-	if x != nil && x.Ttl != nil {
-		return *x.Ttl
-	}
-	return 0
-}
-
-func (x *SetAttribute) GetTtlAction() TTLAction {
-	if x != nil && x.TtlAction != nil {
-		return *x.TtlAction
-	}
-	return TTLAction_TTL_ACTION_DELETE
 }
 
 func (x *SetAttribute) GetReplicationMin() int32 {
@@ -6941,7 +6909,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
-	"\tKeepAlive\"\xf8\x04\n" +
+	"\tKeepAlive\"\xb0\x04\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -6954,11 +6922,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"write_type\x18\x06 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12'\n" +
 	"\x0freplication_min\x18\a \x01(\x05R\x0ereplicationMin\x12'\n" +
 	"\x0freplication_max\x18\b \x01(\x05R\x0ereplicationMax\x12/\n" +
-	"\x13replication_durable\x18\t \x01(\x05R\x12replicationDurable\x12\x10\n" +
-	"\x03ttl\x18\n" +
-	" \x01(\x03R\x03ttl\x124\n" +
-	"\n" +
-	"ttl_action\x18\v \x01(\x0e2\x15.forebay.v1.TTLActionR\tttlAction\x12\x18\n" +
+	"\x13replication_durable\x18\t \x01(\x05R\x12replicationDurable\x12\x18\n" +
 	"\asymlink\x18\f \x01(\tR\asymlink\x12\x18\n" +
 	"\aspecial\x18\r \x01(\tR\aspecial\x12\x14\n" +
 	"\x05empty\x18\x0e \x01(\bR\x05empty\x12\x19\n" +
@@ -7023,7 +6987,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05force\x18\b \x01(\bR\x05force\x12\x14\n" +
 	"\x05prune\x18\t \x01(\bR\x05prune\x12)\n" +
 	"\x10discard_settings\x18\n" +
-	" \x01(\bR\x0fdiscardSettings\"\xa1\x04\n" +
+	" \x01(\bR\x0fdiscardSettings\"\xb8\x03\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
@@ -7031,22 +6995,17 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05owner\x18\x04 \x01(\tH\x01R\x05owner\x88\x01\x01\x12\x19\n" +
 	"\x05group\x18\x05 \x01(\tH\x02R\x05group\x88\x01\x01\x12\x1e\n" +
 	"\bmod_time\x18\x06 \x01(\x03H\x03R\amodTime\x88\x01\x01\x12\x1b\n" +
-	"\x06pinned\x18\a \x01(\bH\x04R\x06pinned\x88\x01\x01\x12\x15\n" +
-	"\x03ttl\x18\b \x01(\x03H\x05R\x03ttl\x88\x01\x01\x129\n" +
-	"\n" +
-	"ttl_action\x18\t \x01(\x0e2\x15.forebay.v1.TTLActionH\x06R\tttlAction\x88\x01\x01\x12,\n" +
+	"\x06pinned\x18\a \x01(\bH\x04R\x06pinned\x88\x01\x01\x12,\n" +
 	"\x0freplication_min\x18\n" +
-	" \x01(\x05H\aR\x0ereplicationMin\x88\x01\x01\x12,\n" +
-	"\x0freplication_max\x18\v \x01(\x05H\bR\x0ereplicationMax\x88\x01\x01\x12\x19\n" +
+	" \x01(\x05H\x05R\x0ereplicationMin\x88\x01\x01\x12,\n" +
+	"\x0freplication_max\x18\v \x01(\x05H\x06R\x0ereplicationMax\x88\x01\x01\x12\x19\n" +
 	"\bif_inode\x18\f \x01(\x04R\aifInode\x12\x16\n" +
 	"\x06cursor\x18\r \x01(\fR\x06cursorB\a\n" +
 	"\x05_modeB\b\n" +
 	"\x06_ownerB\b\n" +
 	"\x06_groupB\v\n" +
 	"\t_mod_timeB\t\n" +
-	"\a_pinnedB\x06\n" +
-	"\x04_ttlB\r\n" +
-	"\v_ttl_actionB\x12\n" +
+	"\a_pinnedB\x12\n" +
 	"\x10_replication_minB\x12\n" +
 	"\x10_replication_max\"\xad\x01\n" +
 	"\bSetXattr\x12\x12\n" +
@@ -7272,9 +7231,8 @@ var file_forebay_v1_metadata_proto_goTypes = []any{
 	(WriteType)(0),              // 90: forebay.v1.WriteType
 	(*ShareUsage)(nil),          // 91: forebay.v1.ShareUsage
 	(*FileAccess)(nil),          // 92: forebay.v1.FileAccess
-	(TTLAction)(0),              // 93: forebay.v1.TTLAction
-	(*PreparedWrite)(nil),       // 94: forebay.v1.PreparedWrite
-	(*ManifestRef)(nil),         // 95: forebay.v1.ManifestRef
+	(*PreparedWrite)(nil),       // 93: forebay.v1.PreparedWrite
+	(*ManifestRef)(nil),         // 94: forebay.v1.ManifestRef
 }
 var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	4,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
@@ -7374,35 +7332,33 @@ var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	92,  // 94: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
 	49,  // 95: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
 	90,  // 96: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	93,  // 97: forebay.v1.CreateFile.ttl_action:type_name -> forebay.v1.TTLAction
-	94,  // 98: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	45,  // 99: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	90,  // 100: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	75,  // 101: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	93,  // 102: forebay.v1.SetAttribute.ttl_action:type_name -> forebay.v1.TTLAction
-	88,  // 103: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
-	76,  // 104: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	77,  // 105: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	66,  // 106: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	78,  // 107: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	71,  // 108: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	71,  // 109: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	95,  // 110: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
-	8,   // 111: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	8,   // 112: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	3,   // 113: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	6,   // 114: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	6,   // 115: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	9,   // 116: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	9,   // 117: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	5,   // 118: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	7,   // 119: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	7,   // 120: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	116, // [116:121] is the sub-list for method output_type
-	111, // [111:116] is the sub-list for method input_type
-	111, // [111:111] is the sub-list for extension type_name
-	111, // [111:111] is the sub-list for extension extendee
-	0,   // [0:111] is the sub-list for field type_name
+	93,  // 97: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	45,  // 98: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	90,  // 99: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	75,  // 100: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	88,  // 101: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
+	76,  // 102: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	77,  // 103: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	66,  // 104: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	78,  // 105: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	71,  // 106: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	71,  // 107: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	94,  // 108: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
+	8,   // 109: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	8,   // 110: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	3,   // 111: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	6,   // 112: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	6,   // 113: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	9,   // 114: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	9,   // 115: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	5,   // 116: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	7,   // 117: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	7,   // 118: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	114, // [114:119] is the sub-list for method output_type
+	109, // [109:114] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_metadata_proto_init() }

@@ -4802,16 +4802,6 @@ func (m *CreateFile) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x62
 	}
-	if m.TtlAction != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.TtlAction))
-		i--
-		dAtA[i] = 0x58
-	}
-	if m.Ttl != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Ttl))
-		i--
-		dAtA[i] = 0x50
-	}
 	if m.ReplicationDurable != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReplicationDurable))
 		i--
@@ -5416,16 +5406,6 @@ func (m *SetAttribute) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.ReplicationMin))
 		i--
 		dAtA[i] = 0x50
-	}
-	if m.TtlAction != nil {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.TtlAction))
-		i--
-		dAtA[i] = 0x48
-	}
-	if m.Ttl != nil {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.Ttl))
-		i--
-		dAtA[i] = 0x40
 	}
 	if m.Pinned != nil {
 		i--
@@ -8480,12 +8460,6 @@ func (m *CreateFile) SizeVT() (n int) {
 	if m.ReplicationDurable != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.ReplicationDurable))
 	}
-	if m.Ttl != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Ttl))
-	}
-	if m.TtlAction != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.TtlAction))
-	}
 	l = len(m.Symlink)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
@@ -8739,12 +8713,6 @@ func (m *SetAttribute) SizeVT() (n int) {
 	}
 	if m.Pinned != nil {
 		n += 2
-	}
-	if m.Ttl != nil {
-		n += 1 + protohelpers.SizeOfVarint(uint64(*m.Ttl))
-	}
-	if m.TtlAction != nil {
-		n += 1 + protohelpers.SizeOfVarint(uint64(*m.TtlAction))
 	}
 	if m.ReplicationMin != nil {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.ReplicationMin))
@@ -19753,44 +19721,6 @@ func (m *CreateFile) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 10:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Ttl", wireType)
-			}
-			m.Ttl = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Ttl |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 11:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field TtlAction", wireType)
-			}
-			m.TtlAction = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.TtlAction |= TTLAction(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 12:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Symlink", wireType)
@@ -21534,46 +21464,6 @@ func (m *SetAttribute) UnmarshalVT(dAtA []byte) error {
 			}
 			b := bool(v != 0)
 			m.Pinned = &b
-		case 8:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Ttl", wireType)
-			}
-			var v int64
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Ttl = &v
-		case 9:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field TtlAction", wireType)
-			}
-			var v TTLAction
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= TTLAction(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.TtlAction = &v
 		case 10:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field ReplicationMin", wireType)

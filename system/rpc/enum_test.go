@@ -22,7 +22,6 @@ func TestEnumsMatch(t *testing.T) {
 		"READ_TYPE_":     {pb.ReadType_name, func(v int32) string { return dfs.ReadType(v).String() }},
 		"WRITE_TYPE_":    {pb.WriteType_name, func(v int32) string { return dfs.WriteType(v).String() }},
 		"PERSIST_STATE_": {pb.PersistState_name, func(v int32) string { return dfs.PersistState(v).String() }},
-		"TTL_ACTION_":    {pb.TTLAction_name, func(v int32) string { return dfs.TTLAction(v).String() }},
 	} {
 		for v, want := range enum.values {
 			if got := prefix + strings.ToUpper(enum.name(v)); got != want {

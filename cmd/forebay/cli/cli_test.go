@@ -69,7 +69,7 @@ func testUsageErrors(t *testing.T) {
 	for _, args := range [][]string{
 		{"bogus"}, {"fs", "ls"}, {"fs", "ls", "--bogus", "/"}, {"fs", "ls", "relative"}, {"fs", "ls", "/a/../b"},
 		{"-o", "xml", "fs", "ls", "/"},
-		{"fs", "chmod", "9", "/a"}, {"fs", "setTtl", "soon", "/a"}, {"fs", "setfattr", "/a"},
+		{"fs", "chmod", "9", "/a"}, {"fs", "setfattr", "/a"},
 		{"fs", "head", "-c", "much", "/a"},
 		{"fs", "put", "-w", "SOMETIMES", "x", "/y"}, {"-m", "nowhere", "fs", "ls", "/"},
 		{"fs", "mount", "-O", "novalue", "/a", "file:///b"},

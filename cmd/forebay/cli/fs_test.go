@@ -122,13 +122,6 @@ func testAttributesTable(t *testing.T) {
 		{line: "fs ls AT/d", has: "daemon     sys "},
 		{line: "fs chown no-account-here AT/d/f"}, {line: "fs stat AT/d/f", has: "no-account-here"},
 		{line: "fs chown daemon AT/d/f"},
-		{line: "fs set-ttl 90m AT/d/f"}, {line: "fs stat AT/d/f", has: "1h30m0s"},
-		{line: "fs stat AT/d/f", has: "DELETE"},
-		{line: "fs set-ttl --action free 24h AT/d/f"}, {line: "fs stat AT/d/f", has: "FREE"},
-		{line: "fs set-ttl 0 AT/d/f"}, {line: "fs stat AT/d/f", has: "0s"},
-		{line: "fs set-ttl -- -5s AT/d/f", code: exitUsage, errs: "duration"},
-		{line: "fs setTtl 5 AT/d/f", code: exitUsage, errs: "duration"},
-		{line: "fs set-ttl --action burn 5s AT/d/f", code: exitUsage, errs: "burn"},
 		{line: "fs pin AT/d AT/none", code: exitNotFound, errs: "AT/none"},
 		{line: "fs unpin AT/d AT/none", code: exitNotFound, errs: "AT/none"},
 		{line: "--user eve fs chmod 777 AT/d/f", code: exitPermission, errs: "AT/d/f"},
@@ -138,7 +131,7 @@ func testAttributesTable(t *testing.T) {
 
 	got := s.object("fs", "stat", at+"/d/f")
 	for key, want := range map[string]any{
-		"mode": "0750" /* the set-uid bit went with the owner */, "owner": "daemon", "group": "sys", "ttl": "0s",
+		"mode": "0750" /* the set-uid bit went with the owner */, "owner": "daemon", "group": "sys",
 		"type": "file", "length": 0.0, "completed": true, "pinned": false, "name": "f",
 		"path": at + "/d/f", "mountPoint": false,
 	} {

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -87,25 +86,6 @@ func testQuotaStopsJob(t *testing.T) {
 	if u := s.array("fs", "count", "--sync", "/m/q")[0]; u["bytes"].(float64) > 10 {
 		t.Errorf("the directory is over its quota: %v", u)
 	}
-}
-
-// TestTTLSparesReplacement checks that a TTL does not delete what another program has written
-// since.
-func TestTTLSparesReplacement(t *testing.T) { testenv.Virtual(t, testTTLSparesReplacement) }
-
-func testTTLSparesReplacement(t *testing.T) {
-	s, at, dir := mountDirectory(t, map[string]string{"replaced": "old", "expiring": "old"}, "--sync", "never")
-	now := time.Now() // A TTL counts from the file's time, which the kernel took from the real clock.
-	check(t, os.Chtimes(dir+"/replaced", now, now), os.Chtimes(dir+"/expiring", now, now))
-	s.ok("fs", "ls", at)
-
-	local(t, dir, map[string]string{"replaced": "another program's"})
-	s.ok("fs", "set-ttl", "1ms", at+"/replaced", at+"/expiring")
-	poll(t, "both TTLs are dealt with", func() bool {
-		_, err := os.Stat(dir + "/expiring")
-		return err != nil && s.object("fs", "stat", at+"/replaced")["ttl"] == "0s"
-	})
-	wantFile(t, dir+"/replaced", "another program's")
 }
 
 // TestRemoveJob checks that a removal in the background spares what another program has added,

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
@@ -76,7 +75,7 @@ func TestFlagOf(t *testing.T) {
 // TestStatForms checks that the text output of stat uses the JSON field names.
 func TestStatForms(t *testing.T) {
 	info := admin.DescribeFile(&dfs.FileStatus{
-		Path: "/a/f", Name: "f", Length: 5, Mode: 0o640, Owner: "ann", TTL: time.Hour, Persist: dfs.Persisted,
+		Path: "/a/f", Name: "f", Length: 5, Mode: 0o640, Owner: "ann", Persist: dfs.Persisted,
 		Completed: true, ReplicationMin: 2,
 		Xattr: map[string][]byte{"user.x": {0, 255}},
 	})
@@ -91,7 +90,7 @@ func TestStatForms(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	if object["mode"] != "0640" || object["ttl"] != "1h0m0s" || object["type"] != "file" || object["length"] != 5.0 ||
+	if object["mode"] != "0640" || object["type"] != "file" || object["length"] != 5.0 ||
 		object["persist"] != "PERSISTED" ||
 		object["xattr"].(map[string]any)["user.x"] != "AP8=" {
 		t.Errorf("the object is %s", text)

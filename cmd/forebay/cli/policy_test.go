@@ -3,6 +3,10 @@
 package cli
 
 import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/forebay/forebay/system/testenv"
@@ -27,7 +31,7 @@ func testPolicies(t *testing.T) {
 		{line: "policy add logs /logs/*.log --free"},
 		{line: "policy add models /models --pin --replicas 2 --persist"},
 		{line: "policy add fresh /models --free"},
-		{line: "policy add gone /new --smaller-than 1MiB --younger-than 30d --expire"},
+		{line: "policy add gone /new --smaller-than 1MiB --younger-than 30d --expire --yes", errs: "would now remove"},
 		{line: "policy add never /new --older-than 30d --pin --before gone"},
 		{line: "policy add idle /models --unread-for 30d --free --before fresh"},
 		{line: "policy add x /new --unread-for 2h --free", code: exitUsage, errs: "want a day or more"},
@@ -79,7 +83,7 @@ func testArchivedFile(t *testing.T) {
 	s.play(dir, here, []step{
 		{line: "fs mkdir AT/logs AT/cold"},
 		{line: "fs put - AT/logs/a", in: "MONDAY"},
-		{line: "policy add moved AT/logs --larger-than 5 --move-to AT/cold"},
+		{line: "policy add moved AT/logs --larger-than 5 --move-to AT/cold --yes", errs: "move 1 files"},
 		{line: "policy run", has: "done"},
 		{line: "policy run", has: "done"}, // The first run may have started before the policy was added.
 		{line: "policy explain AT/logs/a", has: "yes  moved"},
@@ -92,4 +96,58 @@ func testArchivedFile(t *testing.T) {
 		{line: "fs put LOCAL/a AT/again"},
 		{line: "fs cat AT/again", out: "MONDAY"},
 	})
+}
+
+// TestPolicyNeedsConfirmation checks that no change of the policies removes or moves files before
+// the user has seen their number and agreed.
+func TestPolicyNeedsConfirmation(t *testing.T) { testenv.Virtual(t, testPolicyNeedsConfirmation) }
+
+func testPolicyNeedsConfirmation(t *testing.T) {
+	s, dir := newShellWithDir(t)
+	store := t.TempDir()
+	s.play(dir, store, []step{
+		{line: "fs mkdir AT/cold"},
+		{line: "fs mount AT/m LOCAL --sync 1h"},
+		{line: "fs put - AT/m/small", in: "1"},
+		{line: "fs put - AT/m/large", in: "12345"},
+		{line: "fs ls AT/m"},
+	})
+
+	if err := os.WriteFile(filepath.Join(store, "unseen"), []byte("123"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+
+	s.play(dir, store, []step{
+		{line: "policy add p AT/m --expire", in: "y\n", code: exitUsage, errs: "remove 3 files (9B) and move 0 files"},
+		{line: "policy add p AT/m/*e --move-to AT/cold", code: exitUsage, errs: "move 1 files (5B)"},
+		{line: "policy add p AT/none --expire", code: exitUsage, errs: "--yes"},
+		{line: "--user eve policy add p AT/m --expire", code: exitPermission, errs: "only the superuser"},
+		{line: "policy explain AT/m/large", has: "no policy applies"},
+
+		{line: "policy add p AT/m --pin"},
+		{line: "policy add p AT/m --larger-than 4 --expire", code: exitUsage, errs: "remove 1 files (5B)"},
+
+		{line: "policy add keep AT/m --expire=false --before p"},
+		{line: "policy add p AT/m --expire --yes", errs: "remove 0 files"},
+		{line: "policy add keep AT/m/small --expire=false", code: exitUsage, errs: "remove 2 files (8B)"},
+		{line: "policy rm keep", code: exitUsage, errs: "remove 3 files"},
+		{line: "policy run", has: "done"},
+		{line: "fs cat AT/m/large", out: "12345"},
+	})
+
+	for _, answer := range []string{"", "n", "y"} {
+		term := newTerminal(t)
+		if _, err := term.pty.WriteString(answer + "\n"); err != nil {
+			t.Fatal(err)
+		}
+
+		code := Main(t.Context(), []string{"policy", "rm", "keep"},
+			Streams{In: term.Tty, Out: io.Discard, Err: term.Tty}, s.environ)
+		shown := term.Close()
+		if (code == 0) != (answer == "y") || !strings.Contains(shown, "remove 3 files") {
+			t.Errorf("the answer %q gave code %d after %q", answer, code, shown)
+		}
+	}
+
+	s.play(dir, store, []step{{line: "policy run", has: "done"}, {line: "fs test -e AT/m/large", code: exitError}})
 }

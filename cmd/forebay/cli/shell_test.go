@@ -243,9 +243,8 @@ func testChanging(t *testing.T) {
 		s.fails(exitPermission, "fs", "chown", "daemon:daemon", "/a/b/g")
 	}
 
-	s.ok("fs", "setTtl", "--action", "free", "72h", "/a/b/g")
 	s.ok("fs", "pin", "/a/b/g")
-	s.prints([]string{"0750", "72h0m0s", "FREE", "true"}, "fs", "stat", "/a/b/g")
+	s.prints([]string{"0750", "true"}, "fs", "stat", "/a/b/g")
 	s.ok("fs", "unpin", "/a/b/g")
 	s.ok("fs", "setfattr", "-n", "user.k", "-v", "v\n", "/a/b/g")
 	s.prints([]string{`user.k="v\n"`}, "fs", "getfattr", "/a/b/g")

@@ -58,7 +58,7 @@ func testPermissions(t *testing.T) {
 		{"fs chown sys AT/f", [3]int{no, no, no}, true},
 		{"fs chgrp sys AT/f", [3]int{no, no, no}, true}, {"fs setfattr -n user.a -v b AT/f", [3]int{yes, no, no}, true},
 		// Even the owner cannot remove AT, because AT's parent directory belongs to root.
-		{"fs set-ttl 1h AT/f", [3]int{yes, no, no}, true}, {"fs rm -r AT", [3]int{no, no, no}, true},
+		{"fs rm -r AT", [3]int{no, no, no}, true},
 		{"fs mount AT/m file:///tmp", [3]int{no, no, no}, true},
 	} {
 		for i, who := range users {

@@ -142,7 +142,7 @@ var commonProfiles = []Profile{
 		moreOperations: []string{
 			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "contended-rename",
 			"register-write", "register-read",
-			"contended-create", "link", "ttl",
+			"contended-create", "link",
 			"append", "dirtimes",
 		},
 		faults:     []string{KindKillLeader},
@@ -187,7 +187,7 @@ var commonProfiles = []Profile{
 		name:       "trees",
 		operations: []string{"import", "quota", "share"},
 		moreOperations: []string{
-			"write", "mkdir", "movedir", "rmtree", "link", "ttl", "load-metadata", "contended-rename",
+			"write", "mkdir", "movedir", "rmtree", "link", "load-metadata", "contended-rename",
 		},
 		moreFaults: append([]string{"restart-worker", KindBrownout, KindLostReplies, "kill-all", "wipe-master"},
 			leaderFaults...),

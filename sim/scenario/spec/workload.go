@@ -170,7 +170,7 @@ func OperationNames() []string {
 		"contended-rename", "write-large", "link", "list", "load-metadata", "locate", "lock", "register-read", "mirror",
 		"mkdir", "mount", "movedir", "overwrite", "persist-status", "persist", "pin", "register-write",
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
-		"external-symlink", "ttl", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
+		"external-symlink", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
 		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast",
 	}, FUSEOperations...)

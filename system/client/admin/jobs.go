@@ -80,6 +80,12 @@ func (c *Client) PutPolicy(ctx context.Context, p *pb.Policy, before string) (*p
 	return c.policies(ctx, "add policy", &pb.PoliciesRequest{Put: p, Before: before})
 }
 
+// PreviewPolicy returns the policies as they would be after PutPolicy, or the error that PutPolicy
+// would return. It changes nothing.
+func (c *Client) PreviewPolicy(ctx context.Context, p *pb.Policy, before string) (*pb.PolicySet, error) {
+	return c.policies(ctx, "add policy", &pb.PoliciesRequest{Put: p, Before: before, DryRun: true})
+}
+
 // RemovePolicy removes a policy without undoing its effects. It may return NotFound if a response
 // was lost and the call was retried.
 func (c *Client) RemovePolicy(ctx context.Context, name string) (*pb.PolicySet, error) {

@@ -35,8 +35,6 @@ type FileInfo struct {
 	ReplicationMin     int32             `json:"replicationMin"`
 	ReplicationMax     int32             `json:"replicationMax"`
 	ReplicationDurable int32             `json:"replicationDurable"`
-	TTL                string            `json:"ttl"`
-	TTLAction          string            `json:"ttlAction"`
 	Xattr              map[string][]byte `json:"xattr,omitempty"`
 	Fingerprint        string            `json:"fingerprint"`
 	CachedBytes        int64             `json:"cachedBytes"`
@@ -177,8 +175,7 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 		InSnapshot: s.Snapshot != nil,
 		UfsPath:    s.UfsPath, Pinned: s.Pinned,
 		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
-		TTL:       s.TTL.String(),
-		TTLAction: s.TTLAction.String(), Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
+		Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
 		CachedUncertain: s.CachedUncertain,
 		Target:          s.Symlink(), Links: s.Links,
 	}

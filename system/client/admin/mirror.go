@@ -22,7 +22,7 @@ const (
 )
 
 // mirror is one pass that gives a copy of a tree everything that is attached to the paths of the
-// original: owners, modes, ACLs, extended attributes, times, pins, TTLs, replication, hard links
+// original: owners, modes, ACLs, extended attributes, times, pins, replication, hard links
 // and quotas. It also removes the attributes that the original lacks, which a copy job does not.
 type mirror struct {
 	h        host.Host
@@ -254,11 +254,6 @@ func changeBetween(original, copied *dfs.FileStatus) attributeChange {
 	}
 	if original.Pinned != copied.Pinned {
 		set.Pinned = &original.Pinned
-	}
-
-	if original.TTL != copied.TTL || original.TTLAction != copied.TTLAction {
-		set.TTL = &original.TTL
-		set.TTLAction = &original.TTLAction
 	}
 
 	if original.ReplicationMin != copied.ReplicationMin || original.ReplicationMax != copied.ReplicationMax {

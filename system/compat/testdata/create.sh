@@ -79,7 +79,6 @@ forebay fs chmod 640 /s3/data/small
 forebay fs setfattr -n user.origin -v sensor-7 /s3/data/small
 forebay fs setfacl --modify u:bob:rx,d:g:research:rX /s3/data
 forebay fs pin /s3/data/large
-forebay fs set-ttl --action free 876000h /s3/data/uncached
 forebay fs quota set --inodes 100 --bytes 1GiB /s3/data
 forebay fs share set --guaranteed 30% /s3/data
 forebay policy add models /s3/models --pin

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
@@ -47,10 +46,7 @@ func testArchive(t *testing.T) {
 	c := connect(t)
 	ctx := t.Context()
 	hot, cold := mount(t, c, "/hot"), mount(t, c, "/cold")
-	write(t, c, "/hot/f", "/hot/closed/deep/g", "/hot/closed/passing")
-	if err := c.SetTTL(ctx, "/hot/closed/passing", time.Hour, dfs.TTLDelete); err != nil {
-		t.Fatal(err)
-	}
+	write(t, c, "/hot/f", "/hot/closed/deep/g")
 
 	for p, mode := range map[dfs.Path]uint32{"/hot/closed": 0o700, "/hot/f": 0o640} {
 		if err := c.SetAttr(ctx, string(p), client.Attributes{Mode: &mode, Owner: new("daemon")}); err != nil {
@@ -84,9 +80,6 @@ func testArchive(t *testing.T) {
 		}
 	}
 
-	if s := stat(t, c, "/hot/closed/passing"); s.Symlink() != "" {
-		t.Error("a file with a delete TTL was archived")
-	}
 	if s := stat(t, c, "/cold/hot/f"); s.Mode&0o777 != 0o640 || s.Owner != "daemon" ||
 		!s.ModTime.Equal(before.ModTime) {
 		t.Errorf("archiving changed mode, owner or time: before %+v, after %+v", before, s)

@@ -208,16 +208,12 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 	return t.copySettings(ctx, s, made)
 }
 
-// copySettings copies the extended attributes of s. Pinning, TTL and replication are copied only by
-// moves.
+// copySettings copies the extended attributes of s. Only moves copy the pin and the replication.
 func (t *attempt) copySettings(ctx context.Context, s, made *dfs.FileStatus) error {
 	var set client.Attributes
 	if t.job.Spec.Kind != job.Copy {
 		if s.Pinned {
 			set.Pinned = &s.Pinned
-		}
-		if s.TTL > 0 {
-			set.TTL, set.TTLAction = &s.TTL, &s.TTLAction
 		}
 		if s.ReplicationMin > 0 || s.ReplicationMax > 0 {
 			set.ReplicationMin, set.ReplicationMax = &s.ReplicationMin, &s.ReplicationMax

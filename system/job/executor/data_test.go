@@ -325,7 +325,7 @@ func testMovesBetweenStores(t *testing.T) {
 
 	mode := uint32(0o640)
 	if err := c.SetAttr(ctx, "/a/file", client.Attributes{
-		Mode: &mode, Pinned: new(true), TTL: new(time.Hour), TTLAction: new(dfs.TTLFree),
+		Mode: &mode, Pinned: new(true),
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -372,8 +372,7 @@ func testMovesBetweenStores(t *testing.T) {
 	}
 
 	s := stat(t, c, "/other/a/file")
-	if s.Mode&0o777 != mode || s.TTL != time.Hour || s.TTLAction != dfs.TTLFree ||
-		string(s.Xattr["user.kept"]) != "yes" || !s.Pinned {
+	if s.Mode&0o777 != mode || string(s.Xattr["user.kept"]) != "yes" || !s.Pinned {
 		t.Errorf("moved file lost attributes: %+v", s)
 	}
 

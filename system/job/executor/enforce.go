@@ -91,10 +91,8 @@ func (t *attempt) mayBeCached(ctx context.Context, s *dfs.FileStatus) (bool, err
 }
 
 // movable reports whether s can be archived, that is, moved to another under store and replaced by
-// a symbolic link. A file whose TTL will delete it cannot be archived, because the deletion would
-// leave the link dangling. Neither can a file with several hard links, because its other names
-// would keep the data in the old under store.
+// a symbolic link. A file with several hard links cannot, because its other names would keep the
+// data in the old under store.
 func movable(s *dfs.FileStatus) bool {
-	return s.Completed && s.Symlink() == "" && s.Special() == "" && s.Links <= 1 &&
-		(s.TTL == 0 || s.TTLAction == dfs.TTLFree)
+	return s.Completed && s.Symlink() == "" && s.Special() == "" && s.Links <= 1
 }

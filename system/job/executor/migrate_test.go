@@ -36,8 +36,8 @@ func attached(t *testing.T, c *client.Client, root dfs.Path) string {
 		xattrs := maps.Clone(s.Xattr)
 		delete(xattrs, dfs.CopiedXattr)
 		u, err := admin.For(c).KnownUsage(t.Context(), s.Path)
-		fmt.Fprintf(&out, "%q is %q: %o %s:%s %d, pinned %t, TTL %v %v, replicas %d-%d, quota %d %d, %q\n",
-			name, firstLinks[s.ID], s.Mode, s.Owner, s.Group, s.ModTime.UnixNano(), s.Pinned, s.TTL, s.TTLAction,
+		fmt.Fprintf(&out, "%q is %q: %o %s:%s %d, pinned %t, replicas %d-%d, quota %d %d, %q\n",
+			name, firstLinks[s.ID], s.Mode, s.Owner, s.Group, s.ModTime.UnixNano(), s.Pinned,
 			s.ReplicationMin, s.ReplicationMax, u.GetQuotaInodes(), u.GetQuotaBytes(), xattrs)
 		return err
 	})
@@ -69,7 +69,6 @@ func testMigrationKeepsAttachments(t *testing.T) {
 	_, err := c.Link(ctx, "/m/team/linked", "/m/link")
 	must(err,
 		c.Pin(ctx, "/m/team"),
-		c.SetTTL(ctx, "/m/team/pinned", time.Hour, dfs.TTLFree),
 		c.SetAttr(ctx, "/m/link", client.Attributes{ReplicationMin: new(int32(1)), ReplicationMax: new(int32(3))}),
 		c.SetAttr(ctx, "/m/sealed", client.Attributes{Mode: new(uint32(0o555))}),
 		c.SetXattr(ctx, "/m/late", "user.dropped", []byte("x"), client.XattrAny),

@@ -118,7 +118,7 @@ func (t *attempt) renameInto(ctx context.Context, dir counterpart, source, targe
 
 // persistedCopy returns the status of the copy of s, or an error if the copy is not persisted. If
 // former is true, the copy existed before this attempt, and persistedCopy also gives it the
-// attributes that only moves preserve: pinning, TTL and replication.
+// attributes that only moves preserve: pinning and replication.
 func (t *attempt) persistedCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, former bool,
 ) (*dfs.FileStatus, error) {

@@ -240,8 +240,6 @@ func (d *decoder) fields(n *Inode) {
 	n.ReplicationMin = d.int32(hasReplicaMin)
 	n.ReplicationMax = d.int32(hasReplicaMax)
 	n.ReplicationDurable = d.int32(hasReplicaDurable)
-	n.TTL = time.Duration(d.int(hasTTL, 0))
-	n.TTLAction = dfs.TTLAction(d.uint(hasTTLAction, 0, math.MaxUint8))
 	n.Xattr = d.xattr()
 	n.ChangeTime = d.time(hasChangeTime, hasChangeNanos)
 	n.Unpublished = d.mask&hasUnpublished != 0
@@ -259,7 +257,6 @@ func (d *decoder) fields(n *Inode) {
 
 	n.StorageClass = d.principal(hasStorageClass, "")
 	n.Writer = d.principal(hasWriter, "")
-	n.TTLSetter = d.principal(hasTTLSetter, "")
 	n.Mover = d.principal(hasMover, "")
 	n.Expected = d.principal(hasExpected, "")
 }

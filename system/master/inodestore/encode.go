@@ -41,8 +41,6 @@ const (
 	hasReplicaMin                   // varint
 	hasReplicaMax                   // varint
 	hasReplicaDurable               // varint
-	hasTTL                          // varint, nanoseconds
-	hasTTLAction                    // uvarint
 	hasXattr                        // count, then each name and value, sorted by name
 	hasNegativeLength               // flag only; Length is the complement of the stored value
 	hasChangeTime                   // as hasModTime
@@ -60,7 +58,6 @@ const (
 	hasEmptied                      // flag only
 	hasStoreACL                     // flag only
 	hasWriter                       // string
-	hasTTLSetter                    // string
 	hasOwnMarker                    // flag only
 	hasMover                        // string
 	hasExpected                     // string
@@ -134,8 +131,6 @@ func maskOf(n *Inode) uint64 {
 	set(hasReplicaMin, n.ReplicationMin != 0)
 	set(hasReplicaMax, n.ReplicationMax != 0)
 	set(hasReplicaDurable, n.ReplicationDurable != 0)
-	set(hasTTL, n.TTL != 0)
-	set(hasTTLAction, n.TTLAction != 0)
 	set(hasUnpublished, n.Unpublished)
 	set(hasStoredAttributes, n.StoredAttributes != "")
 	set(hasReplaces, n.Replaces != "")
@@ -146,7 +141,6 @@ func maskOf(n *Inode) uint64 {
 	set(hasEmptied, n.Emptied)
 	set(hasStoreACL, n.StoreACL)
 	set(hasWriter, n.Writer != "")
-	set(hasTTLSetter, n.TTLSetter != "")
 	set(hasOwnMarker, n.OwnMarker)
 	set(hasMover, n.Mover != "")
 	set(hasExpected, n.Expected != "")
@@ -258,8 +252,6 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.int(hasReplicaMin, int64(n.ReplicationMin))
 	e.int(hasReplicaMax, int64(n.ReplicationMax))
 	e.int(hasReplicaDurable, int64(n.ReplicationDurable))
-	e.int(hasTTL, int64(n.TTL))
-	e.uint(hasTTLAction, uint64(n.TTLAction))
 	e.xattr(n.Xattr)
 	e.time(hasChangeTime, hasChangeNanos, n.ChangeTime)
 	e.string(hasStoredAttributes, n.StoredAttributes)
@@ -267,7 +259,6 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasTarget, n.Target)
 	e.string(hasStorageClass, n.StorageClass)
 	e.string(hasWriter, n.Writer)
-	e.string(hasTTLSetter, n.TTLSetter)
 	e.string(hasMover, n.Mover)
 	e.string(hasExpected, n.Expected)
 	return e.buf

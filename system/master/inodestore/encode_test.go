@@ -173,7 +173,6 @@ func TestDecodeRefuses(t *testing.T) {
 			append(binary.AppendUvarint(binary.AppendUvarint(nil, hasMode), 1<<32), 2), "out of range",
 		},
 		"a persist state":   {number(hasPersist, 256), "out of range"},
-		"a TTL action":      {number(hasTTLAction, 256), "out of range"},
 		"replicas":          {binary.AppendVarint(mask(hasReplicaMin), math.MaxInt32+1), "out of range"},
 		"negative replicas": {binary.AppendVarint(mask(hasReplicaMax), math.MinInt32-1), "out of range"},
 		"nanoseconds": {
@@ -210,7 +209,6 @@ func TestCanonicalEncoding(t *testing.T) {
 		"a default version":            form(hasVersion|hasLastVersion, 1, 1),
 		"zero length":                  form(hasLength, 0),
 		"no attributes":                form(hasXattr, 0),
-		"no time to live":              form(hasTTL|hasTTLAction, 0, 0),
 		"nanoseconds without a second": form(hasModNanos, 5),
 		"padded varints":               {0x80, 0x80, 0x00, 0x80, 0x00},
 	} {

@@ -88,9 +88,9 @@ type Inode struct {
 	OwnMarker bool // Forebay has written the marker of this Prunable directory
 	Emptied   bool // Forebay has removed the last entry of this directory in an object store
 
-	// Writer is the user for whom the entry will be persisted, and TTLSetter the one for whom it
-	// will be deleted. They are empty for the superuser. Package namespace defines the encoding.
-	Writer, TTLSetter string
+	// Writer is the user for whom the entry will be persisted. It is empty for the superuser.
+	// Package namespace defines the encoding.
+	Writer string
 	// Mover is the user who gave this directory its parent while it had unpersisted files, if any.
 	Mover string
 	// Expected has the permissions of objects that failed operations may have left below this
@@ -109,8 +109,6 @@ type Inode struct {
 	ReplicationMin     int32
 	ReplicationMax     int32
 	ReplicationDurable int32
-	TTL                time.Duration
-	TTLAction          dfs.TTLAction
 	Xattr              map[string][]byte
 }
 
@@ -129,15 +127,13 @@ const (
 	// TableMeta holds the journal position, the ID counters and the cluster ID.
 	TableMeta Table = 'm'
 	// TableLocation maps inode ID -> parent ID, name, so that an inode can be found by its ID. It
-	// covers every directory, and every file that is unpersisted or pinned, or has a TTL or a
-	// minimum replication.
+	// covers every directory, and every file that is unpersisted or pinned, or has a minimum
+	// replication.
 	TableLocation Table = 'l'
 	// TableSession maps session ID [‖ first sequence] -> session, cached responses.
 	TableSession Table = 's'
 	// TableMount maps mount ID -> under-store mount.
 	TableMount Table = 'M'
-	// TableTTL maps expiry time ‖ inode ID -> the stamp of the generation that set the TTL.
-	TableTTL Table = 't'
 	// TablePersist maps inode ID -> the stamp of the generation that queued the file.
 	TablePersist Table = 'p'
 	// TableOpenWrite maps inode ID -> version, session, write type, parent ID, name.

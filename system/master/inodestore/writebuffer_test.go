@@ -195,7 +195,7 @@ func testScansDrainOnlyTheirRange(t *testing.T) {
 
 	found := 0
 	count := func(*Inode) bool { found++; return true }
-	err := errors.Join(s.List(3, "", count), s.Records(TableTTL, nil, nil, func(_, _ []byte) bool { return true }))
+	err := errors.Join(s.List(3, "", count), s.Records(TablePin, nil, nil, func(_, _ []byte) bool { return true }))
 	if err != nil || len(s.current.Load().buffer.filling.writes) == 0 {
 		t.Errorf("scans of other things drained the buffer: %v", err)
 	}

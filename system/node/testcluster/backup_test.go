@@ -50,7 +50,7 @@ func TestBackupAndRestore(t *testing.T) {
 	put("kept", "/a/file")
 	put("one1", "/a/changed")
 	run(0, "fs", "setfattr", "-n", "user.colour", "-v", "blue", "/a/file")
-	run(0, "policy", "add", "old", "/logs", "--expire")
+	run(0, "policy", "add", "old", "/logs", "--expire", "--yes")
 	file := filepath.Join(dir, "masters.backup")
 	run(0, "admin", "backup", file)
 	if _, errs := run(4, "admin", "backup", file); !strings.Contains(errs, "never replaces") {

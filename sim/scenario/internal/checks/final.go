@@ -55,10 +55,6 @@ func (j *Final) checkAll() {
 			u.Tree.CheckResolved(d, func(p dfs.Path, f *oracle.File) bool { return j.matches(p, f, d.Op == "rename") })
 		}
 
-		for _, m := range u.TTLs {
-			j.CheckExpired(u, m)
-		}
-
 		if u.Snapshots != nil {
 			j.requestWithin(finalCheckTimeout/2, func(ctx context.Context) error {
 				return u.Snapshots.Finish(ctx, j.Client)
@@ -234,22 +230,6 @@ func (j *Final) matches(p dfs.Path, f *oracle.File, contentOnly bool) bool {
 	return there
 }
 
-// CheckExpired checks that a file was deleted within 30 seconds after its TTL expired.
-func (j *Final) CheckExpired(u *user.User, m user.ExpiringFile) {
-	if j.Run.World.Sched.Elapsed() < m.Expiry+30*time.Second {
-		return
-	}
-
-	j.request(func(ctx context.Context) error {
-		s, err := j.Client.Stat(ctx, string(m.Path))
-		if err == nil {
-			j.Run.Violations.Report("acknowledged",
-				"client %d: the TTL of %s expired at %v, but the file still exists: %+v", u.ID, m.Path, m.Expiry, s)
-		}
-		return err
-	})
-}
-
 // checkRegister reads register i (see oracle.Registers) one last time, to verify that it has not
 // gone back to an older value.
 func (j *Final) checkRegister(ctx context.Context, i int) error {
@@ -409,7 +389,7 @@ func (j *Final) checkUsage(ctx context.Context) error {
 	}, client.WithoutSync())
 
 	after, errAfter := admin.For(j.Client).KnownUsage(ctx, dfs.Root)
-	// A TTL or a policy was at work.
+	// A policy was at work.
 	if err != nil || errAfter != nil || user.TotalsOf(before) != user.TotalsOf(after) {
 		return cmp.Or(err, errAfter)
 	}

@@ -5,13 +5,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
-	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
 )
 
 // This file has the operations that modify the user's own files.
@@ -20,14 +17,7 @@ import (
 func write(ctx context.Context, u *user.User) error {
 	p := u.NewPath("")
 	f := u.NewFile(p, int64(u.Run.Spec.FileSize))
-	var more []client.CreateOption
-	if u.Rand.IntN(8) == 0 {
-		// With TTLFree, the file still exists after its TTL expires. If the file is persisted by
-		// then, its cached data is evicted.
-		more = append(more, client.WithTTL(5*time.Second, dfs.TTLFree))
-	}
-
-	err := u.Put(ctx, p, f, more...)
+	err := u.Put(ctx, p, f)
 	u.CheckExactlyOnce("write", p, err)
 	u.RecordWrite(p, nil, f, err)
 	return err
@@ -194,31 +184,4 @@ func removeTree(ctx context.Context, u *user.User) error {
 		_ = u.CheckAbsent(ctx, p)
 	}
 	return u.CheckAbsent(ctx, dir)
-}
-
-// expire either creates a file with a TTL or checks an earlier one. The file may outlive its TTL,
-// because the master expires files periodically, but must not disappear early unless a clock fault
-// explains it.
-func expire(ctx context.Context, u *user.User) error {
-	const ttl = 5 * time.Second
-	if m, ok := user.Choose(u, u.TTLs); ok && u.Rand.IntN(2) == 0 {
-		_, err := u.Client.Stat(ctx, string(m.Path))
-		if dfs.IsKind(err, dfs.NotFound) && u.Run.World.Sched.Elapsed() < m.Expiry-u.Run.Faults.MaxClockOffset &&
-			!state.ActiveAt(u.Run.Faults.JumpUntil, m.Expiry-ttl) {
-			u.Run.Violations.Report("acknowledged", "client %d: %s was deleted before its TTL expired at %v",
-				u.ID, m.Path, m.Expiry)
-		}
-		return err
-	}
-
-	u.Seq++
-	p := dfs.Path(fmt.Sprintf("/mortal/%d-%d", u.ID, u.Seq))
-	began := u.Run.World.Sched.Elapsed()
-	err := u.CreateExclusive(ctx, p, oracle.Content{Name: p, Size: 100}.Bytes(), client.WithWriteType(u.WriteType()),
-		client.WithTTL(ttl, dfs.TTLDelete))
-	u.CheckExactlyOnce("write", p, err)
-	if err == nil {
-		u.TTLs = append(u.TTLs, user.ExpiringFile{Path: p, Expiry: began + ttl})
-	}
-	return err
 }

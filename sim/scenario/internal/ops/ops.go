@@ -79,7 +79,6 @@ var ByName = map[string]Operation{
 	"symlinks":           symlinks,
 	"tenants":            tenants.Run,
 	"token":              useToken,
-	"ttl":                expire,
 	"walk":               walk,
 	"write":              write,
 	"write-large":        writeLarge,

@@ -12,7 +12,7 @@ import (
 
 // lastSteps lists the steps after which only an audit can follow.
 var lastSteps = []step{
-	(*trial).squat, (*trial).squat, (*trial).expire, (*trial).persistLate, (*trial).runJob, (*trial).archive,
+	(*trial).squat, (*trial).squat, (*trial).persistLate, (*trial).runJob, (*trial).archive,
 }
 
 // exploit lets a user who may have taken the name of another's entry try to profit from that.
@@ -59,29 +59,6 @@ func (t *trial) squat(who posix.User, p string) {
 		t.putOutside(p, dir)
 	}
 	t.exploit(who, p)
-}
-
-// expire gives a file a TTL that deletes it, and then closes its directory.
-func (t *trial) expire(who posix.User, p string) {
-	const ttl = 3 * time.Second
-	p = posix.Parent(p) + "/expiring"
-	began := t.Run.World.Sched.Elapsed()
-	content := t.newContent()
-	err := t.as(who).WriteFile(t.ctx, t.mount+p, []byte(content), client.WithMode(0o644),
-		client.WithWriteType(dfs.WriteThrough), client.WithTTL(ttl, dfs.TTLDelete))
-	if !t.succeeded(who, err, "writes %s with a TTL", p) {
-		return
-	}
-
-	t.create(who, p, 0o644, content)
-	t.setMode(posix.Root, posix.Parent(p), 0o755)
-	inTime := t.suspect == nil && t.Run.World.Sched.Elapsed()-began < ttl && t.Run.Faults.MaxClockOffset == 0
-
-	t.sleep(2 * ttl)
-	if inTime && !t.tree.MayUnlink(who, p) && !t.storeContents()[content] {
-		t.report("the TTL of %s removed %s without permission", who.Name, p)
-	}
-	t.accuse(who)
 }
 
 // persistLate closes a directory before a new file in it has reached the store.

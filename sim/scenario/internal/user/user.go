@@ -47,7 +47,6 @@ type User struct {
 	Tree    oracle.Tree
 	Seq     int // counter for unique names and write numbers
 	Pins    []PinnedFile
-	TTLs    []ExpiringFile
 	DataSet *DataSet // nil until the first epoch
 
 	streams random.Streams
@@ -257,13 +256,6 @@ func (d *DataSet) Path(i int) dfs.Path { return d.Dir.Join(fmt.Sprintf("f%02d", 
 type PinnedFile struct {
 	Path   dfs.Path
 	Status *dfs.FileStatus
-}
-
-// ExpiringFile is a file with a TTL. expiry is computed from the time just before the create
-// request was sent, so the master must not delete the file any earlier.
-type ExpiringFile struct {
-	Path   dfs.Path
-	Expiry time.Duration // earliest time at which the file may be deleted
 }
 
 // TraceOperation starts a trace span for an operation.

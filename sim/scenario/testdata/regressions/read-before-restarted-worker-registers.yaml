@@ -42,7 +42,6 @@ metadataCache: true
 syncInterval: 300ms
 buggify:
     - a worker breaks off a read
-    - expired TTLs are read one at a time
 sessionTimeout: 12s
 workerLostAfter: 5s
 snapshotEntries: 14

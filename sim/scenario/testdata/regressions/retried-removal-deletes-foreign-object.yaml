@@ -31,7 +31,6 @@ metadataCache: true
 buggify:
     - a call is abandoned before its entry is applied
     - a fetch fails
-    - expired TTLs are read one at a time
     - a worker breaks off a read
     - a journal entry is closed early
 sessionTimeout: 12s

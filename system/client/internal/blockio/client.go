@@ -140,8 +140,6 @@ type Options struct {
 	DurableReplicas, MinReplicas, MaxReplicas         int32
 	Mode                                              uint32
 	ModTime                                           time.Time
-	TTL                                               time.Duration
-	TTLAction                                         dfs.TTLAction
 	Symlink, Special                                  string
 	Properties                                        []byte // an encoded dfs.Properties, or nil
 	Overwrite, Atomic, Parents, NoTakeover, NoReplace bool

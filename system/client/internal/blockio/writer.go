@@ -96,8 +96,8 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 		Path: string(path), BlockSize: o.BlockSize, Mode: o.Mode, Overwrite: o.Overwrite,
 		Recursive: o.Parents, ImplicitParents: o.ImplicitParents, Empty: empty, Atomic: o.Atomic,
 		WriteType: pb.WriteType(o.WriteType), ReplicationMin: o.MinReplicas, ReplicationMax: o.MaxReplicas,
-		ReplicationDurable: o.DurableReplicas, Ttl: int64(o.TTL), TtlAction: pb.TTLAction(o.TTLAction),
-		Symlink: o.Symlink, Special: o.Special,
+		ReplicationDurable: o.DurableReplicas,
+		Symlink:            o.Symlink, Special: o.Special,
 		IfInode: uint64(o.IfVersion.Inode), IfVersion: o.IfVersion.Version, NoTakeover: o.NoTakeover,
 	}}}
 }

@@ -15,8 +15,6 @@ type Attributes struct {
 	Group          *string
 	ModTime        *time.Time
 	Pinned         *bool
-	TTL            *time.Duration
-	TTLAction      *dfs.TTLAction
 	ReplicationMin *int32
 	ReplicationMax *int32
 	Only           dfs.InodeID
@@ -30,12 +28,6 @@ func (a Attributes) Message() *pb.SetAttribute {
 	}
 	if a.ModTime != nil {
 		set.ModTime = new(dfs.UnixNanos(*a.ModTime))
-	}
-	if a.TTL != nil {
-		set.Ttl = new(int64(*a.TTL))
-	}
-	if a.TTLAction != nil {
-		set.TtlAction = new(pb.TTLAction(*a.TTLAction))
 	}
 	return set
 }

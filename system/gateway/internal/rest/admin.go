@@ -177,11 +177,8 @@ func submitJob(ctx context.Context, c auth.Caller, in *body[NewJob]) (*body[admi
 	j := in.Body
 	var attributes *proto.SetAttribute
 	if j.Attributes != nil {
-		a, err := j.Attributes.parse()
+		a := j.Attributes.parse()
 		a.Recursive = true
-		if err != nil {
-			return nil, err
-		}
 		attributes = admin.JobAttributes(a)
 	}
 

@@ -236,8 +236,6 @@ type Attributes struct {
 	Group          *string    `json:"group,omitempty"`
 	ModTime        *time.Time `json:"modTime,omitempty"`
 	Pinned         *bool      `json:"pinned,omitempty"`
-	TTL            string     `json:"ttl,omitempty" example:"48h" doc:"A Go duration. 0s removes the time to live."`
-	TTLAction      string     `json:"ttlAction,omitempty" enum:"DELETE,FREE"`
 	ReplicationMin *int32     `json:"replicationMin,omitempty" minimum:"0" maximum:"1000"`
 	ReplicationMax *int32     `json:"replicationMax,omitempty" minimum:"0" maximum:"1000"`
 }
@@ -251,7 +249,7 @@ func parseDuration(field, text string) (time.Duration, error) {
 	return d, nil
 }
 
-func (a Attributes) parse() (client.Attributes, error) {
+func (a Attributes) parse() client.Attributes {
 	parsed := client.Attributes{
 		Owner: a.Owner, Group: a.Group, ModTime: a.ModTime, Pinned: a.Pinned, ReplicationMin: a.ReplicationMin,
 		ReplicationMax: a.ReplicationMax,
@@ -259,15 +257,7 @@ func (a Attributes) parse() (client.Attributes, error) {
 	if a.Mode != "" {
 		parsed.Mode = new(parseMode(a.Mode))
 	}
-	if action, err := dfs.ParseTTLAction(a.TTLAction); err == nil {
-		parsed.TTLAction = &action
-	}
-
-	ttl, err := parseDuration("ttl", a.TTL)
-	if a.TTL != "" {
-		parsed.TTL = &ttl
-	}
-	return parsed, err
+	return parsed
 }
 
 type attributesInput struct {
@@ -277,11 +267,8 @@ type attributesInput struct {
 }
 
 func setAttributes(ctx context.Context, c auth.Caller, p dfs.Path, in attributesInput) (*none, error) {
-	a, err := in.Body.parse()
+	a := in.Body.parse()
 	a.Recursive = in.Recursive
-	if err != nil {
-		return nil, err
-	}
 	return nil, c.SetAttr(ctx, string(p), a)
 }
 

@@ -54,7 +54,7 @@ func (c *comparison) name() string        { return fmt.Sprintf("n%d", c.rng.IntN
 func (c *comparison) key() []byte         { return fmt.Appendf(nil, "%x", c.rng.IntN(64)) }
 
 func (c *comparison) table() inodestore.Table {
-	return []inodestore.Table{inodestore.TableMeta, inodestore.TableTTL}[c.rng.IntN(2)]
+	return []inodestore.Table{inodestore.TableMeta, inodestore.TablePersist}[c.rng.IntN(2)]
 }
 
 // randomOperation performs one random operation. Flushes and restarts are rare, so that much of the
@@ -231,7 +231,7 @@ func (c *comparison) compareAll() {
 	for parent := range dfs.InodeID(7) {
 		c.list(parent, "", 1000)
 	}
-	for _, table := range []inodestore.Table{inodestore.TableMeta, inodestore.TableTTL} {
+	for _, table := range []inodestore.Table{inodestore.TableMeta, inodestore.TablePersist} {
 		c.records(table, nil, nil)
 	}
 }
@@ -273,10 +273,6 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 	sometimes(func() { n.Loaded = true })
 	sometimes(func() { n.ReplicationMin, n.ReplicationMax = int32(r.Uint32()), int32(r.Uint32()) })
 	sometimes(func() { n.ReplicationDurable = 2 })
-	sometimes(func() {
-		n.TTL = time.Duration(r.Int64())
-		n.TTLAction = dfs.TTLFree
-	})
 	sometimes(func() {
 		n.Xattr = map[string][]byte{"user.a": {}, "user.b": []byte(name), "": {0, 255}}
 	})

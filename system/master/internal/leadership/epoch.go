@@ -98,7 +98,7 @@ func (e *Epoch) SystemRequest() namespace.Request {
 }
 
 // DeferredRequest returns the request for work that the leader does on behalf of requester, which
-// is an Inode.Writer or Inode.TTLSetter. It has the rights that this user has now.
+// is an Inode.Writer. It has the rights that this user has now.
 func (e *Epoch) DeferredRequest(requester string) (r namespace.Request, err error) {
 	r = e.SystemRequest()
 	if requester != "" {

@@ -157,17 +157,9 @@ func (t *txn) install(r *Request, c Completion, n *inodestore.Inode) error {
 	}
 
 	probeAtomicReplaces.Reached(t.e.h)
-	var stamp []byte // New content does not renew a held TTL.
-	if when := expiry(old); !when.IsZero() && old.Completed() {
-		stamp = t.keptStamp(inodestore.TableTTL, ttlKey(when, old.ID))
-	}
-
 	t.reindexPin(old, &inodestore.Inode{ID: old.ID})
 	t.drop(old)
 	t.touch(n.Parent)
 	t.publish(&inodestore.Inode{ID: n.ID}, n)
-	if stamp != nil {
-		t.putRecord(inodestore.TableTTL, ttlKey(expiry(n), n.ID), stamp)
-	}
 	return nil
 }

@@ -40,16 +40,7 @@ func (e *Evaluator) SetAttribute(
 		if op.Mode != nil || op.Owner != nil || op.Group != nil || op.ModTime != nil {
 			t.attributesChanged(n, op.ModTime != nil)
 		}
-
-		t.setsTTL = op.Ttl != nil || op.TtlAction != nil
-		if !t.setsTTL {
-			return nil
-		}
-		f, err := lookup(e.view, &r, p)
-		if err != nil {
-			return err
-		}
-		return e.setTTLSetter(&r, f.parent, n, p)
+		return nil
 	}, onApplied)
 }
 
@@ -108,8 +99,7 @@ func checkChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.
 		return checkOwner(r, n, what, p)
 	}
 
-	timeOnly := op.Pinned == nil && op.Ttl == nil && op.TtlAction == nil && op.ReplicationMin == nil &&
-		op.ReplicationMax == nil
+	timeOnly := op.Pinned == nil && op.ReplicationMin == nil && op.ReplicationMax == nil
 	if op.ModTime != nil && timeOnly && r.Identity.User == n.Owner {
 		return nil
 	}
@@ -139,42 +129,13 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 		n.Pinned = *op.Pinned
 	}
 
-	if op.TtlAction != nil {
-		if uint32(*op.TtlAction) > uint32(dfs.TTLFree) {
-			return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "unknown TTL action %d: want 0 to %d",
-				*op.TtlAction, dfs.TTLFree)
-		}
-		n.TTLAction = dfs.TTLAction(*op.TtlAction)
-	}
-
 	if op.ReplicationMin != nil {
 		n.ReplicationMin = *op.ReplicationMin
 	}
 	if op.ReplicationMax != nil {
 		n.ReplicationMax = *op.ReplicationMax
 	}
-	if err := checkReplication(n.ReplicationMin, n.ReplicationMax, "set attribute", p); err != nil {
-		return err
-	}
-	return setTTL(n, op, p)
-}
-
-// setTTL applies the TTL of op to a file. A TTL counts from the modification time. Directories have
-// none, because their modification time does not reflect changes deeper in the tree; a recursive
-// change skips them.
-func setTTL(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
-	switch {
-	case op.Ttl == nil:
-		return nil
-	case *op.Ttl < 0:
-		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p), "TTL %d: want 0 (none) or more", *op.Ttl)
-	case n.IsDir() && !op.Recursive && *op.Ttl > 0:
-		return dfs.Errorf(dfs.InvalidArgument, "set attribute", string(p),
-			"a directory cannot have a TTL: set it recursively on its files")
-	case !n.IsDir():
-		n.TTL = time.Duration(*op.Ttl)
-	}
-	return nil
+	return checkReplication(n.ReplicationMin, n.ReplicationMax, "set attribute", p)
 }
 
 // change edits a copy of p's inode and logs it. edit must replace the inode's maps instead of
@@ -337,9 +298,9 @@ func changeXattr(n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) error {
 }
 
 // AppliesToTarget reports whether op, if its path is a symbolic link, changes the link's target. A
-// TTL does not, because a removal never follows a link. Neither does a recursive change of the
-// owner or group, as with chown -R, or a change that is conditional on an inode.
+// recursive change of the owner or group does not, as with chown -R. Neither does a change that is
+// conditional on an inode.
 func AppliesToTarget(op *proto.SetAttribute) bool {
 	recursiveChown := op.Recursive && (op.Owner != nil || op.Group != nil)
-	return op.Ttl == nil && op.TtlAction == nil && op.IfInode == 0 && !recursiveChown
+	return op.IfInode == 0 && !recursiveChown
 }

@@ -19,11 +19,6 @@ func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 	case uint32(op.WriteType) > uint32(dfs.WriteAsyncThrough):
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown write type %d: want 0 to %d",
 			op.WriteType, dfs.WriteAsyncThrough)
-	case uint32(op.TtlAction) > uint32(dfs.TTLFree):
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "unknown TTL action %d: want 0 to %d",
-			op.TtlAction, dfs.TTLFree)
-	case op.Ttl < 0:
-		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "TTL %d: want 0 (none) or more", op.Ttl)
 	case len(op.Symlink) >= dfs.MaxLinkBytes:
 		return dfs.Errorf(dfs.NameTooLong, what, string(p), "the link's target has %d bytes: want fewer than %d",
 			len(op.Symlink), dfs.MaxLinkBytes)

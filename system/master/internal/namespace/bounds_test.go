@@ -23,11 +23,6 @@ func TestCreateBounds(t *testing.T) {
 		"write type out of range": {
 			&proto.CreateFile{WriteType: proto.WriteType(dfs.WriteAsyncThrough) + 1}, dfs.InvalidArgument,
 		},
-		"highest TTL action": {&proto.CreateFile{TtlAction: proto.TTLAction(dfs.TTLFree)}, 0},
-		"TTL action out of range": {
-			&proto.CreateFile{TtlAction: proto.TTLAction(dfs.TTLFree) + 1}, dfs.InvalidArgument,
-		},
-		"longest TTL": {&proto.CreateFile{Ttl: math.MaxInt64}, 0},
 		"longest symlink target": {
 			&proto.CreateFile{WriteType: cache, Symlink: strings.Repeat("l", dfs.MaxLinkBytes-1)}, 0,
 		},

@@ -228,8 +228,8 @@ func (e *Evaluator) retireLocked(b *batch) {
 	for i := range b.effects {
 		effect := &b.effects[i]
 		e.view.forget(effect, b.sequence)
-		if effect.kind == effectPutRecord {
-			e.lowerQueueStart(effect.table, effect.key)
+		if effect.kind == effectPutRecord && effect.table == inodestore.TablePurgeQueue {
+			e.lowerPurgeStart(effect.key)
 		}
 	}
 

@@ -221,7 +221,6 @@ func newInode(id dfs.InodeID, version uint32, op *proto.CreateFile) *inodestore.
 		ID: id, Type: dfs.TypeFile, Mode: op.Mode & 0o7777, BlockSize: cmp.Or(op.BlockSize, dfs.DefaultBlockSizeBytes),
 		LastVersion: version, Writing: true, Persist: dfs.NotPersisted, Unpublished: !op.Overwrite,
 		ReplicationMin: op.ReplicationMin, ReplicationMax: op.ReplicationMax, ReplicationDurable: op.ReplicationDurable,
-		TTL: time.Duration(op.Ttl), TTLAction: dfs.TTLAction(op.TtlAction),
 	}
 
 	switch {
@@ -241,9 +240,6 @@ func (e *Evaluator) placeInode(r *Request, n, parent *inodestore.Inode, existing
 	n.Explicit = n.Mode&0o044 != 0o044 // A private file stays so if its directory is opened.
 
 	n.Writer = e.requester(r, n, existing)
-	if n.TTL > 0 && n.TTLAction == dfs.TTLDelete {
-		n.TTLSetter = n.Writer
-	}
 }
 
 // newFile creates a file. Unless op.Empty is set, the file has a write in progress, and its state

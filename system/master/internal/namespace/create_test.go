@@ -2,7 +2,6 @@ package namespace
 
 import (
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -11,7 +10,7 @@ import (
 )
 
 // TestCreateEmpty checks that a file created with Empty is complete after one entry, is queued for
-// persisting if its write type requires that, has its TTL, and has no open write.
+// persisting if its write type requires that, and has no open write.
 func TestCreateEmpty(t *testing.T) { testenv.Virtual(t, testCreateEmpty) }
 
 func testCreateEmpty(t *testing.T) {
@@ -22,7 +21,7 @@ func testCreateEmpty(t *testing.T) {
 		"/m/kept": dfs.WriteCacheThrough, "/m/later": dfs.WriteAsyncThrough, "/m/here": dfs.WriteMustCache,
 	} {
 		out, err := l.e.Create(background, asRoot, p,
-			&proto.CreateFile{Mode: 0o640, WriteType: proto.WriteType(w), Empty: true, Ttl: int64(time.Hour)})
+			&proto.CreateFile{Mode: 0o640, WriteType: proto.WriteType(w), Empty: true})
 		done(t, out, err)
 		n := l.peek(t, p)
 		if !n.Completed() || n.Writing || n.Length != 0 || n.Version != 1 || n.Mode != 0o640 {
@@ -41,10 +40,6 @@ func testCreateEmpty(t *testing.T) {
 	queue, err := l.tee.PersistQueue(0, 9)
 	if err != nil || len(queue) != 2 || queue[0].Path == "/m/here" || queue[1].Path == "/m/here" {
 		t.Errorf("the persist queue is %+v: %v", queue, err)
-	}
-
-	if due, _, err := l.tee.DueTTLs(time.Now().Add(2*time.Hour), nil, 9); err != nil || len(due) != 3 {
-		t.Errorf("%d files expire: %v", len(due), err)
 	}
 
 	for name, op := range map[string]*proto.CreateFile{

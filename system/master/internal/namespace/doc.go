@@ -29,10 +29,10 @@
 // renaming it changes one inode. Other state is kept in tables of records:
 //
 //   - Locations map an ID to a parent and name. All directories have one. A file has one only while
-//     something refers to it by ID, such as a pin, a TTL or unpersisted content.
+//     something refers to it by ID, such as a pin or unpersisted content.
 //   - Open writes say which session is writing which version of a file. Until a file's first
 //     write completes, its open write also records its parent and name.
-//   - The TTL index, the persist queue and the purge queue list the leader's background work.
+//   - The persist queue and the purge queue list the leader's background work.
 //   - Further tables hold file locks, access times, hard links, sessions, under-store mounts, and
 //     each directory's times and number of subdirectories.
 //   - Each directory's usage record has the totals of its tree and its quota (usage.go).

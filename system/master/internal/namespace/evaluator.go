@@ -79,9 +79,9 @@ type Evaluator struct {
 	// lastGrants has, by ID, a time after the last grant of each dataset snapshot that is being
 	// removed.
 	lastGrants map[uint64]time.Time
-	// queueStarts has a lower bound of the keys of each queue, or nil if it is empty; see
-	// QueueStart.
-	queueStarts map[inodestore.Table][]byte
+	// purgeStart is a lower bound of the keys of TablePurgeQueue, or nil if that is empty; see
+	// firstToPurge.
+	purgeStart []byte
 
 	purged       purgePosition // used only by Purge
 	purgedInodes atomic.Int64
@@ -113,8 +113,8 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 		usages: usageCache{
 			dirs: map[dfs.InodeID]*cachedUsage{}, written: map[cachelease.Dentry]*inodestore.Inode{},
 		},
-		queueStarts: map[inodestore.Table][]byte{inodestore.TableTTL: {}, inodestore.TablePurgeQueue: {}},
-		snapshots:   m.DatasetSnapshots(), lastGrants: map[uint64]time.Time{},
+		purgeStart: []byte{},
+		snapshots:  m.DatasetSnapshots(), lastGrants: map[uint64]time.Time{},
 	}
 
 	e.stalePins.Store(true)
@@ -443,7 +443,6 @@ type txn struct {
 	touched []*proto.DirectoryTime            // directories whose entries change
 	readErr error                             // a failed read, which aborts the operation
 
-	setsTTL      bool // the request sets a TTL, which is then not held
 	partial      bool // see endStep
 	bytes, sized int  // the size of the first sized effects
 }

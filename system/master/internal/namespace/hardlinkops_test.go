@@ -3,7 +3,6 @@ package namespace
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -95,9 +94,6 @@ var fileStates = []fileState{
 	{name: "being overwritten", after: func(b *linkFixture, p dfs.Path, _ uint64) {
 		b.create(b.t, as("ann"), p, dfs.WriteMustCache)
 	}},
-	{name: "with a TTL", after: func(b *linkFixture, p dfs.Path, _ uint64) {
-		b.set(p, &proto.SetAttribute{Ttl: new(int64(time.Hour))})
-	}},
 	{name: "pinned", after: func(b *linkFixture, p dfs.Path, _ uint64) {
 		b.set(p, &proto.SetAttribute{Pinned: new(true)})
 	}},
@@ -136,9 +132,9 @@ func (b *linkFixture) describe() string {
 		s := ToProto(n, at, b.tee.Mounts())
 		held, err := b.tee.Locks(r, &root, threeNames[2])
 		text = fmt.Sprintf("links=%d v%d/%d completed=%v writing=%v length=%d mode=%o %s:%s persist=%d pinned=%v "+
-			"copies=%d ttl=%v xattr=%q locks=%d",
+			"copies=%d xattr=%q locks=%d",
 			s.Links, s.Version, n.LastVersion, s.Completed, n.Writing, s.Length, s.Mode, s.Owner, s.Group, s.Persist,
-			s.Pinned, s.ReplicationMin, s.Ttl, s.Xattr, len(held))
+			s.Pinned, s.ReplicationMin, s.Xattr, len(held))
 		return err
 	})
 	if err != nil {
@@ -147,22 +143,16 @@ func (b *linkFixture) describe() string {
 
 	waiting, err := b.tee.PersistQueue(0, 9)
 	copied, failed := b.tee.Replicated(0, 9)
-	due, _, late := b.tee.DueTTLs(time.Now().Add(24*time.Hour), nil, 9)
-	if err != nil || failed != nil || late != nil {
-		b.t.Fatal(err, failed, late)
+	if err != nil || failed != nil {
+		b.t.Fatal(err, failed)
 	}
 
-	listed := append(waiting, copied...)
-	for _, d := range due {
-		listed = append(listed, File{d.Path, d.Inode})
-	}
-
-	for _, f := range listed {
+	for _, f := range append(waiting, copied...) {
 		if n := b.peek(b.t, f.Path); n == nil || n.ID != f.Inode.ID {
 			b.t.Errorf("a queue has inode %d at %s, but that path holds %+v", f.Inode.ID, f.Path, n)
 		}
 	}
-	return fmt.Sprintf("%s, %d to persist, %d replicated, %d expiring", text, len(waiting), len(copied), len(due))
+	return fmt.Sprintf("%s, %d to persist, %d replicated", text, len(waiting), len(copied))
 }
 
 // nameOp is an operation on one of the file's links.
@@ -253,7 +243,6 @@ var nameOps = []nameOp{
 	{"chown", setting(&proto.SetAttribute{Owner: new("eve")}), allDenied},
 	{"pin it", setting(&proto.SetAttribute{Pinned: new(true)}), ownerOnly},
 	{"set replicas", setting(&proto.SetAttribute{ReplicationMin: new(int32(3))}), ownerOnly},
-	{"set TTL", setting(&proto.SetAttribute{Ttl: new(int64(time.Minute))}), ownerOnly},
 	{"set xattr", onFile(func(b *linkFixture, r Request, p dfs.Path) (Outcome, error) {
 		return b.e.SetXattr(background, r, p, &proto.SetXattr{Name: "user.x", Value: []byte("1")})
 	}), ownerOnly},

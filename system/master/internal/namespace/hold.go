@@ -15,9 +15,9 @@ import (
 
 // This file has the state of package restore.
 //
-// Each record of TablePersist and TableTTL has a stamp, which identifies the generation of the
-// cluster that gave the order. An order with another generation's stamp is held. A restore
-// therefore holds any number of them without rewriting one.
+// Each record of TablePersist has a stamp, which identifies the generation of the cluster that gave
+// the order. An order with another generation's stamp is held. A restore therefore holds any number
+// of them without rewriting one.
 
 // Keys of TableMeta.
 const (
@@ -42,13 +42,14 @@ func (m *StateMachine) isHeld(stamp []byte) bool {
 	return keyID(stamp) != uint64(m.Identity().BaseVersion)
 }
 
-// keptStamp returns the stamp of a record, or the current one if there is no such record.
-func (t *txn) keptStamp(table inodestore.Table, key []byte) []byte {
+// keptStamp returns the stamp of a file in the persist queue, or the current one if the file is not
+// queued.
+func (t *txn) keptStamp(id dfs.InodeID) []byte {
 	if t.e.versions == 0 {
 		return orderStamp(0)
 	}
 
-	stamp, err := t.e.view.Record(table, key)
+	stamp, err := t.e.view.Record(inodestore.TablePersist, idKey(uint64(id)))
 	t.readErr = cmp.Or(t.readErr, err)
 	if stamp == nil {
 		return orderStamp(t.e.versions)
@@ -61,7 +62,7 @@ func (t *txn) persistStamp(before, n *inodestore.Inode) []byte {
 	if before.Version != n.Version {
 		return orderStamp(t.e.versions)
 	}
-	return t.keptStamp(inodestore.TablePersist, idKey(uint64(n.ID)))
+	return t.keptStamp(n.ID)
 }
 
 // CheckPersistHold returns Conflict if the file's place in the persist queue is held.
@@ -98,24 +99,12 @@ func (m *StateMachine) CheckNotOutdated(r inodestore.Reader, n *inodestore.Inode
 		"have a newer version: choose one with 'forebay admin held'")
 }
 
-// HoldsTTL reports whether n has a TTL that is held. If that cannot be read, it returns true.
-func (m *StateMachine) HoldsTTL(r inodestore.Reader, n *inodestore.Inode) bool {
-	if n.TTL <= 0 || n.TTLAction != dfs.TTLDelete || m.Identity().BaseVersion == 0 {
-		return false
-	}
-
-	stamp, err := r.Record(inodestore.TableTTL, ttlKey(expiry(n), n.ID))
-	return err != nil || (stamp != nil && m.isHeld(stamp))
-}
-
-// HeldFiles returns the files with a held order among limit records of TablePersist or TableTTL,
-// starting at the key from. next is the key of the following page, or nil at the end.
-func (m *StateMachine) HeldFiles(
-	table inodestore.Table, from []byte, limit int,
-) (files []File, next []byte, err error) {
+// HeldFiles returns the files with a held upload among limit records of TablePersist, starting at
+// the key from. next is the key of the following page, or nil at the end.
+func (m *StateMachine) HeldFiles(from []byte, limit int) (files []File, next []byte, err error) {
 	var fault error
 	err = m.View(func(r inodestore.Reader) error {
-		return r.Records(table, nil, from, func(key, stamp []byte) bool {
+		return r.Records(inodestore.TablePersist, nil, from, func(key, stamp []byte) bool {
 			if limit == 0 {
 				next = bytes.Clone(key)
 				return false
@@ -126,8 +115,8 @@ func (m *StateMachine) HeldFiles(
 			}
 
 			var f File
-			f, fault = fileByID(r, dfs.InodeID(keyID(key[max(len(key)-8, 0):])))
-			if f.Inode != nil && (table == inodestore.TablePersist || f.Inode.TTLAction == dfs.TTLDelete) {
+			f, fault = fileByID(r, dfs.InodeID(keyID(key)))
+			if f.Inode != nil {
 				files = append(files, f)
 			}
 			return fault == nil
@@ -136,31 +125,22 @@ func (m *StateMachine) HeldFiles(
 	return files, next, cmp.Or(err, fault)
 }
 
-// EndHold releases or discards a file's order in TablePersist or TableTTL, if it is still held.
-// Discarding makes the file cache-only, or clears its TTL.
-func (e *Evaluator) EndHold(
-	ctx context.Context, table inodestore.Table, id dfs.InodeID, release bool,
-) (*Proposal, error) {
+// EndHold releases or discards a file's upload, if it is still held. Discarding makes the file
+// cache-only.
+func (e *Evaluator) EndHold(ctx context.Context, id dfs.InodeID, release bool) (*Proposal, error) {
 	return e.do(ctx, Request{}, nil, func(t *txn) error {
 		n, err := inodeByID(e.view, e.view.Record, id)
 		if err != nil || n == nil {
 			return err
 		}
 
-		key := idKey(uint64(id))
-		discarded := *n
-		if table == inodestore.TableTTL {
-			key = ttlKey(expiry(n), id)
-			discarded.TTL = 0
-		} else {
-			discarded.Persist = dfs.NotPersisted
-		}
-
 		switch {
-		case !e.m.isHeld(t.keptStamp(table, key)):
+		case !e.m.isHeld(t.keptStamp(id)):
 		case release:
-			t.putRecord(table, key, orderStamp(e.versions))
+			t.putRecord(inodestore.TablePersist, idKey(uint64(id)), orderStamp(e.versions))
 		default:
+			discarded := *n
+			discarded.Persist = dfs.NotPersisted
 			t.putInode(&discarded)
 			t.reindex(n, &discarded)
 		}
@@ -179,15 +159,14 @@ func (e *Evaluator) HoldOutdated(ctx context.Context, n *inodestore.Inode) error
 			return
 		}
 
-		key := idKey(uint64(n.ID))
-		if n.Persist != dfs.NotPersisted && !e.m.isHeld(t.keptStamp(inodestore.TablePersist, key)) {
+		if n.Persist != dfs.NotPersisted && !e.m.isHeld(t.keptStamp(n.ID)) {
 			return
 		}
 
 		queued := *current
 		queued.Persist = dfs.ToBePersisted
 		t.putInode(&queued)
-		t.putRecord(inodestore.TablePersist, key, idKey(outdatedStamp))
+		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), idKey(outdatedStamp))
 	})
 }
 

@@ -261,7 +261,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		ModTime: unixNanos(n.ModTime), Persist: proto.PersistState(n.Persist),
 		MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
-		Ttl: int64(n.TTL), TtlAction: proto.TTLAction(n.TTLAction), Fingerprint: n.Fingerprint, Xattr: n.Xattr,
+		Fingerprint: n.Fingerprint, Xattr: n.Xattr,
 		ChangeTime:   unixNanos(n.ChangeTime),
 		StorageClass: n.StorageClass,
 	}

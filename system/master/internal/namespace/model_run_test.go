@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -532,7 +531,7 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 	tr.settleLinks(p)
 	op := &proto.SetAttribute{}
 	var want dfs.Kind
-	switch tr.rng.IntN(4) {
+	switch tr.rng.IntN(3) {
 	case 0:
 		mode := []uint32{0o644, 0o600, 0o755, 0o777, 0o1777, 0o711}[tr.rng.IntN(6)]
 		op.Mode, want = &mode, tr.model.chmod(user, p, mode)
@@ -544,13 +543,7 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 		copies := int32(tr.rng.IntN(3))
 		op.Pinned = &pinned
 		op.ReplicationMin = &copies
-		want = tr.model.setPinOrTTL(user, p, false)
-	case 3:
-		ttl := int64(tr.rng.IntN(2)) * int64(time.Hour)
-		if n, kind := tr.model.existing(user, p); kind == 0 && len(n.names) > 1 && user != "root" {
-			ttl = 0 // The model does not know which of the names the TTL would remove.
-		}
-		op.Ttl, want = &ttl, tr.model.setPinOrTTL(user, p, ttl > 0)
+		want = tr.model.setPin(user, p)
 	}
 
 	tr.mutate("set "+string(p), user, session, want, func(r Request) (Outcome, error) {
@@ -706,13 +699,6 @@ func checkRecords(t *testing.T, m *StateMachine) {
 		if n := located[dfs.InodeID(id)]; id != allFiles && m.Mounts().ByID(dfs.MountID(id)) == nil &&
 			(n == nil || n.IsDir()) {
 			t.Errorf("access record %x does not match inode %+v", key, n)
-		}
-		return true
-	})
-
-	_ = m.store.Records(inodestore.TableTTL, nil, nil, func(key, _ []byte) bool {
-		if n := located[dfs.InodeID(keyID(key[8:]))]; n == nil || string(ttlKey(expiry(n), n.ID)) != string(key) {
-			t.Errorf("TTL record %x does not match inode %+v", key, n)
 		}
 		return true
 	})

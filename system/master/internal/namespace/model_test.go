@@ -384,23 +384,14 @@ func (m *model) chown(user string, p dfs.Path, owner string) dfs.Kind {
 	return 0
 }
 
-// setPinOrTTL checks setting a pin or a TTL. Both need write permission, and a directory cannot
-// have a TTL. A TTL also needs the right to remove the file.
-func (m *model) setPinOrTTL(user string, p dfs.Path, ttl bool) dfs.Kind {
+// setPin checks setting a pin, which needs write permission.
+func (m *model) setPin(user string, p dfs.Path) dfs.Kind {
 	n, kind := m.existing(user, p)
 	switch {
 	case kind != 0:
 		return kind
 	case !n.may(user, 2):
 		return dfs.PermissionDenied
-	case ttl && n.dir():
-		return dfs.InvalidArgument
-	}
-
-	if ttl {
-		if parent, _ := m.existing(user, p.Parent()); !m.mayUnlink(user, parent, n) {
-			return dfs.PermissionDenied
-		}
 	}
 	return 0
 }

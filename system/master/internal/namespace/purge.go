@@ -10,23 +10,23 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 )
 
-// QueueStart returns the first key of TableTTL or TablePurgeQueue, or nil if the table is empty. It
-// must not be called concurrently for one table.
+// firstToPurge returns the first key of TablePurgeQueue, or nil if the table is empty. It must not
+// be called concurrently.
 //
-// These tables are consumed from the front, and the inode store keeps a tombstone for each deleted
+// The table is consumed from the front, and the inode store keeps a tombstone for each deleted
 // record until it compacts them. The evaluator remembers a lower bound of the keys, so that the
 // tombstones are skipped only once.
-func (e *Evaluator) QueueStart(table inodestore.Table) (first []byte, err error) {
+func (e *Evaluator) firstToPurge() (first []byte, err error) {
 	e.mu.Lock()
-	from := e.queueStarts[table]
-	e.queueStarts[table] = nil
+	from := e.purgeStart
+	e.purgeStart = nil
 	e.mu.Unlock()
 
 	if from == nil {
 		return nil, nil
 	}
 
-	err = e.m.store.Records(table, nil, from, func(key, _ []byte) bool {
+	err = e.m.store.Records(inodestore.TablePurgeQueue, nil, from, func(key, _ []byte) bool {
 		first = bytes.Clone(key)
 		return false
 	})
@@ -38,15 +38,15 @@ func (e *Evaluator) QueueStart(table inodestore.Table) (first []byte, err error)
 	defer e.mu.Unlock()
 
 	if first != nil {
-		e.lowerQueueStart(table, first)
+		e.lowerPurgeStart(first)
 	}
 	return first, err
 }
 
-// lowerQueueStart records that table has key, if it is one of the queues. The caller holds e.mu.
-func (e *Evaluator) lowerQueueStart(table inodestore.Table, key []byte) {
-	if start, queue := e.queueStarts[table]; queue && (start == nil || bytes.Compare(key, start) < 0) {
-		e.queueStarts[table] = key
+// lowerPurgeStart records that TablePurgeQueue has key. The caller holds e.mu.
+func (e *Evaluator) lowerPurgeStart(key []byte) {
+	if e.purgeStart == nil || bytes.Compare(key, e.purgeStart) < 0 {
+		e.purgeStart = key
 	}
 }
 
@@ -108,7 +108,7 @@ func (e *Evaluator) PurgedInodes() int64 { return e.purgedInodes.Load() }
 
 // nextToPurge reads about limit entries of the first directories in the purge queue.
 func (e *Evaluator) nextToPurge(limit int) (pages []*purgePage, err error) {
-	start, err := e.QueueStart(inodestore.TablePurgeQueue)
+	start, err := e.firstToPurge()
 	if err != nil || start == nil {
 		return nil, err
 	}

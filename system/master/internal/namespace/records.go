@@ -1,13 +1,9 @@
 package namespace
 
 import (
-	"cmp"
 	"encoding/binary"
-	"math"
 	"math/bits"
-	"slices"
 	"strings"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -33,33 +29,6 @@ func keyID(key []byte) uint64 {
 		return 0
 	}
 	return binary.BigEndian.Uint64(key)
-}
-
-// ttlKey returns a key that sorts by expiry. Users can set any modification time, so it clamps
-// times that do not fit into Unix nanoseconds.
-func ttlKey(expiry time.Time, id dfs.InodeID) []byte {
-	ns := uint64(0)
-	switch seconds := expiry.Unix(); {
-	case seconds >= math.MaxInt64/int64(time.Second):
-		ns = math.MaxInt64
-	case seconds >= 0:
-		ns = uint64(expiry.UnixNano())
-	}
-	return binary.BigEndian.AppendUint64(idKey(ns), uint64(id))
-}
-
-// expiry returns when n's TTL expires, or the zero time if it has none.
-func expiry(n *inodestore.Inode) time.Time {
-	if n.TTL <= 0 {
-		return time.Time{}
-	}
-	return n.ModTime.Add(n.TTL)
-}
-
-// Expired reports whether n is a file whose TTL has expired.
-func Expired(n *inodestore.Inode, now time.Time) bool {
-	when := expiry(n)
-	return !when.IsZero() && !n.IsDir() && n.Completed() && !when.After(now)
 }
 
 // location is an inode's parent and name, and the value of TableLocation.
@@ -147,7 +116,7 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 // which saves one record per create.
 func needsLocation(n *inodestore.Inode) bool {
 	return n.IsDir() ||
-		(n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.TTL > 0 || replicated(n) || everLinked(n)))
+		(n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || replicated(n) || everLinked(n)))
 }
 
 // replicated reports whether n is listed in TableReplicas, as a file with content and replication
@@ -169,8 +138,8 @@ func (t *txn) putLocation(n *inodestore.Inode) {
 	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
 }
 
-// reindex updates a file's records in TableLocation, TablePersist, TableReplicas, TablePin and
-// TableTTL when its inode changes from before to n. It does not handle renames, which use relocate.
+// reindex updates a file's records in TableLocation, TablePersist, TableReplicas and TablePin when
+// its inode changes from before to n. It does not handle renames, which use relocate.
 func (t *txn) reindex(before, n *inodestore.Inode) {
 	t.reindexPin(before, n)
 	switch {
@@ -196,25 +165,6 @@ func (t *txn) reindex(before, n *inodestore.Inode) {
 
 	if f := t.e.onReplicated; f != nil && (replicated(before) || replicated(n)) {
 		t.then(func() { f(before, n) })
-	}
-
-	was, is := expiry(before), expiry(n)
-	// New content does not renew a held TTL: its writer may have cleared that TTL after the backup.
-	renewed := t.setsTTL || !before.Completed()
-	if was.Equal(is) && !renewed {
-		return
-	}
-
-	if !was.IsZero() {
-		t.deleteRecord(inodestore.TableTTL, ttlKey(was, n.ID))
-	}
-
-	if !is.IsZero() && n.Completed() {
-		stamp := orderStamp(t.e.versions)
-		if !renewed {
-			stamp = t.keptStamp(inodestore.TableTTL, ttlKey(was, n.ID))
-		}
-		t.putRecord(inodestore.TableTTL, ttlKey(is, n.ID), stamp)
 	}
 }
 
@@ -361,52 +311,4 @@ func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) 
 		return dfs.Root, nil
 	}
 	return dfs.Path(b.String()), nil
-}
-
-// Due is a file whose TTL has expired. The file may have changed since it was listed, so act on it
-// with Request.OnlyIf.
-type Due struct {
-	Path   dfs.Path
-	Inode  *inodestore.Inode
-	Action dfs.TTLAction
-}
-
-// DueTTLs returns the expired files among the next limit records of the TTL index, starting at the
-// key from. next is the key of the following page, or nil at the end. It takes no lock, so it can
-// miss a file that is being renamed. It omits held deletions.
-func (m *StateMachine) DueTTLs(now time.Time, from []byte, limit int) (due []Due, next []byte, err error) {
-	r, parents := m.store, map[dfs.InodeID]dfs.Path{}
-	var fault error
-	err = r.Records(inodestore.TableTTL, nil, from, func(key, stamp []byte) bool {
-		if len(key) != 16 || keyID(key) > uint64(now.UnixNano()) {
-			return false
-		}
-
-		limit--
-		if limit < 0 {
-			next = slices.Clone(key)
-			return false
-		}
-
-		var n *inodestore.Inode
-		n, fault = inodeByID(r, r.Record, dfs.InodeID(keyID(key[8:])))
-		if n == nil {
-			return fault == nil
-		}
-		if n.TTLAction == dfs.TTLDelete && m.isHeld(stamp) {
-			return true
-		}
-
-		if _, known := parents[n.Parent]; !known {
-			var dir File
-			dir, fault = fileByID(r, n.Parent)
-			parents[n.Parent] = dir.Path
-		}
-
-		if dir := parents[n.Parent]; dir != "" {
-			due = append(due, Due{dir.Join(n.Name), n, n.TTLAction})
-		}
-		return fault == nil
-	})
-	return due, next, cmp.Or(err, fault)
 }

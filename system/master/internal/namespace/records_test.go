@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -86,33 +85,6 @@ func TestDecoderPrimitives(t *testing.T) {
 	huge := decoder{b: binary.AppendUvarint(nil, math.MaxUint64)}
 	if huge.bytes() != nil || huge.err == nil {
 		t.Error("a length beyond the end of the input was accepted")
-	}
-}
-
-// TestExpired checks that only complete files expire, exactly at their deadline, and that a huge
-// TTL does not overflow.
-func TestExpired(t *testing.T) {
-	born := time.Unix(1000, 0)
-	file := inodestore.Inode{Version: 1, ModTime: born, TTL: time.Minute}
-	for _, tt := range []struct {
-		name   string
-		change func(*inodestore.Inode)
-		after  time.Duration
-		want   bool
-	}{
-		{"at the deadline", func(*inodestore.Inode) {}, time.Minute, true},
-		{"just before the deadline", func(*inodestore.Inode) {}, time.Minute - 1, false},
-		{"no TTL", func(n *inodestore.Inode) { n.TTL = 0 }, 1000 * time.Hour, false},
-		{"negative", func(n *inodestore.Inode) { n.TTL = -5 }, time.Hour, false},
-		{"a directory", func(n *inodestore.Inode) { n.Type = dfs.TypeDirectory }, time.Hour, false},
-		{"never completed", func(n *inodestore.Inode) { n.Version = 0 }, time.Hour, false},
-		{"maximum TTL", func(n *inodestore.Inode) { n.TTL = math.MaxInt64 }, 1e6 * time.Hour, false},
-	} {
-		n := file
-		tt.change(&n)
-		if Expired(&n, born.Add(tt.after)) != tt.want {
-			t.Errorf("%s: expired %v, want %v", tt.name, !tt.want, tt.want)
-		}
 	}
 }
 

@@ -366,8 +366,6 @@ func testOutOfRangeNumbers(t *testing.T) {
 	for name, op := range map[string]*proto.CreateFile{
 		"write type 200":       {WriteType: 200},
 		"write type 257":       {WriteType: 257},
-		"TTL action 256":       {TtlAction: 256},
-		"negative TTL":         {Ttl: -1},
 		"negative min":         {ReplicationMin: -1},
 		"negative durable":     {ReplicationDurable: -1},
 		"min over max":         {ReplicationMin: 3, ReplicationMax: 2},
@@ -391,62 +389,15 @@ func testOutOfRangeNumbers(t *testing.T) {
 	}
 
 	l.complete(t, asRoot, n)
-	action := proto.TTLAction(256)
-	ttl := int64(-5)
 	low := int32(-1)
 	mode := uint32(0o10000)
 	for name, op := range map[string]*proto.SetAttribute{
-		"action": {TtlAction: &action}, "ttl": {Ttl: &ttl}, "min": {ReplicationMin: &low}, "mode": {Mode: &mode},
+		"min": {ReplicationMin: &low}, "mode": {Mode: &mode},
 	} {
 		if _, err := l.e.SetAttribute(background, asRoot, "/m/f", op, nil); !dfs.IsKind(err, dfs.InvalidArgument) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-
-	year := int64(365 * 24 * time.Hour)
-	if _, err := l.e.SetAttribute(background, asRoot, "/m", &proto.SetAttribute{Ttl: &year}, nil); !dfs.IsKind(err,
-		dfs.InvalidArgument) {
-		t.Errorf("a TTL on a directory: %v", err)
-	}
-}
-
-// TestTTLKeysSort checks that TTL keys sort by expiry time without overflow, even at extreme times.
-func TestTTLKeysSort(t *testing.T) { testenv.Virtual(t, testTTLKeysSort) }
-
-func testTTLKeysSort(t *testing.T) {
-	now := time.Unix(1_700_000_000, 0)
-	times := []time.Time{
-		time.Unix(math.MinInt64/2, 0), time.Unix(0, math.MinInt64), time.Unix(-1, 0), time.Unix(0, 1), now,
-		time.Unix(0, math.MaxInt64), time.Unix(0, math.MaxInt64).Add(math.MaxInt64), time.Unix(math.MaxInt64/2, 0),
-	}
-	for i := range times[1:] {
-		if a, b := ttlKey(times[i], 1), ttlKey(times[i+1], 1); string(a) > string(b) {
-			t.Errorf("%v sorts after %v", times[i], times[i+1])
-		}
-	}
-
-	l := newLeader(t)
-	for i, at := range []int64{math.MinInt64, -1, 1, math.MaxInt64} {
-		p := dfs.Path(fmt.Sprintf("/f%d", i))
-		l.complete(t, asRoot, l.create(t, asRoot, p, dfs.WriteMustCache))
-		ttl := int64(math.MaxInt64)
-		if at < 2 {
-			ttl = 5
-		}
-		out, err := l.e.SetAttribute(background, asRoot, p, &proto.SetAttribute{ModTime: &at, Ttl: &ttl}, nil)
-		done(t, out, err)
-	}
-
-	due, next, err := l.tee.DueTTLs(time.Now(), nil, 2)
-	if err != nil || len(due) != 2 || next == nil {
-		t.Fatalf("first page %v, next %x, %v", due, next, err)
-	}
-
-	more, next, err := l.tee.DueTTLs(time.Now(), next, 2)
-	if err != nil || len(more) != 1 || next != nil {
-		t.Errorf("second page %v, next %x, %v", more, next, err)
-	}
-	checkRecords(t, l.tee.StateMachine)
 }
 
 // TestOnlyIf checks that a request with OnlyIf does not affect another file that has since taken

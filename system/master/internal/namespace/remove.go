@@ -180,9 +180,6 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if needsLocation(n) {
 		t.deleteRecord(inodestore.TableLocation, key)
 	}
-	if when := expiry(n); !when.IsZero() && n.Completed() {
-		t.deleteRecord(inodestore.TableTTL, ttlKey(when, n.ID))
-	}
 	if pinnedVersion(n) != 0 {
 		t.deleteRecord(inodestore.TablePin, key)
 	}

@@ -100,7 +100,7 @@ func dump(t testing.TB, m *StateMachine) string {
 
 	walk(dfs.RootID, "")
 	for _, table := range []inodestore.Table{
-		inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession, inodestore.TableTTL,
+		inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession,
 		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TablePurgeQueue, inodestore.TableIntent,
 		inodestore.TableReplicas, inodestore.TableJob, inodestore.TableLock, inodestore.TableAccess,
 		inodestore.TableHardLink, inodestore.TablePrimarySwap, inodestore.TableDirs, inodestore.TableUsage,
@@ -167,9 +167,8 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 	case 8, 9:
 		out, err = l.e.Link(ctx, r, path(), path())
 	case 6:
-		ttl := int64(rng.IntN(2)) * 1e12
 		pinned := rng.IntN(2) == 0
-		out, err = l.e.SetAttribute(ctx, r, path(), &proto.SetAttribute{Ttl: &ttl, Pinned: &pinned}, nil)
+		out, err = l.e.SetAttribute(ctx, r, path(), &proto.SetAttribute{Pinned: &pinned}, nil)
 	case 7:
 		_, err = l.e.Purge(ctx, 3, func(*inodestore.Inode) {})
 		return err

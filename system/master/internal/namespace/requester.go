@@ -9,15 +9,15 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// This file has the rule that deferred work has its requester's rights. An inode names the users
-// for whom the leader will persist it, and delete it when its TTL expires. Their rights are checked
-// when they ask, and again when the work takes effect.
+// This file has the rule that deferred work has its requester's rights. An inode names the user for
+// whom the leader will persist it. That user's rights are checked at the request, and again when
+// the work takes effect.
 
 // maxRequesterBytes is the size from which a requester keeps only the groups that matter.
 const maxRequesterBytes = 256
 
-// requester returns the value of Inode.Writer or Inode.TTLSetter for work that r requests on the
-// entry n, in or below the directory dir. The caller holds e.mu.
+// requester returns the value of Inode.Writer for work that r requests on the entry n, in or below
+// the directory dir. The caller holds e.mu.
 func (e *Evaluator) requester(r *Request, n *inodestore.Inode, dir dfs.InodeID) string {
 	if r.super() {
 		return ""
@@ -62,7 +62,7 @@ func encodeRequester(who dfs.Identity) string {
 	return strings.Join(append([]string{who.User, who.Gateway}, who.Groups...), "\x00")
 }
 
-// DecodeRequester returns the identity in an Inode.Writer or Inode.TTLSetter that is not empty.
+// DecodeRequester returns the identity in an Inode.Writer that is not empty.
 func DecodeRequester(encoded string) (who dfs.Identity) {
 	who.User, encoded, _ = strings.Cut(encoded, "\x00")
 	who.Gateway, encoded, _ = strings.Cut(encoded, "\x00")
@@ -70,18 +70,6 @@ func DecodeRequester(encoded string) (who dfs.Identity) {
 		who.Groups = strings.Split(encoded, "\x00")
 	}
 	return who
-}
-
-// setTTLSetter records that r has set the TTL of n, whose directory is parent. A TTL that deletes
-// needs the right to remove n.
-func (e *Evaluator) setTTLSetter(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
-	n.TTLSetter = ""
-	if n.TTL == 0 || n.TTLAction != dfs.TTLDelete {
-		return nil
-	}
-
-	n.TTLSetter = e.requester(r, n, parent.ID)
-	return checkUnlink(r, parent, n, "set a TTL that deletes", p)
 }
 
 // CheckPersist returns PermissionDenied unless r may put the entry at p into its under store, in

@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/datadriven"
 
@@ -219,8 +218,6 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 	case "purge":
 		n, err := s.e.Purge(s.ctx(), int(number(opts, "limit")), s.onFreed)
 		return fmt.Sprintf("%d steps, files freed: %s", n, s.freed()), err
-	case "due":
-		return s.due()
 	case "purge-all": // Empty the purge queue without listing the freed files.
 		for {
 			if n, err := s.e.Purge(s.ctx(), 3, s.onFreed); n == 0 || err != nil {
@@ -258,7 +255,7 @@ func (s *script) createOp(args []string, opts map[string]string) *proto.CreateFi
 	}
 	return &proto.CreateFile{
 		Mode: 0o644, Overwrite: flag(args, "-f"), Recursive: flag(args, "-p"), WriteType: proto.WriteType(w),
-		BlockSize: number(opts, "block"), Ttl: number(opts, "ttl"),
+		BlockSize: number(opts, "block"),
 	}
 }
 
@@ -443,12 +440,6 @@ func (s *script) set(p dfs.Path, _ []string, opts map[string]string) (string, er
 		op.Pinned = &pinned
 	}
 
-	if v, ok := opts["ttl"]; ok {
-		d, _ := time.ParseDuration(v)
-		ns := int64(d)
-		op.Ttl = &ns
-	}
-
 	if _, ok := opts["min"]; ok {
 		low, high := int32(number(opts, "min")), int32(number(opts, "max"))
 		op.ReplicationMin, op.ReplicationMax = &low, &high
@@ -527,7 +518,7 @@ func (s *script) tables(dfs.Path, []string, map[string]string) (string, error) {
 	for _, t := range []struct {
 		table inodestore.Table
 		name  string
-	}{{inodestore.TableLocation, "locations"}, {inodestore.TableTTL, "ttls"}, {inodestore.TablePersist, "persist"},
+	}{{inodestore.TableLocation, "locations"}, {inodestore.TablePersist, "persist"},
 		{inodestore.TableOpenWrite, "writes"}, {inodestore.TablePurgeQueue, "purge"},
 		{inodestore.TableMount, "mounts"}, {inodestore.TableSession, "sessions"}} {
 		n := 0
@@ -584,18 +575,6 @@ func (s *script) queue(_ dfs.Path, _ []string, opts map[string]string) (string, 
 		out = append(out, fmt.Sprintf("%s v%d", f.Path, f.Inode.Version))
 	}
 
-	if len(out) == 0 {
-		out = []string{"none"}
-	}
-	return strings.Join(out, ", "), err
-}
-
-func (s *script) due() (string, error) {
-	due, _, err := s.m.DueTTLs(s.h.Now().Add(time.Hour), nil, 100)
-	var out []string
-	for _, d := range due {
-		out = append(out, fmt.Sprintf("%s %v", d.Path, d.Action))
-	}
 	if len(out) == 0 {
 		out = []string{"none"}
 	}

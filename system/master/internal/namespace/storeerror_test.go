@@ -193,7 +193,6 @@ func testBrokenDisk(t *testing.T) {
 		},
 		"path":              func() error { _, _, err := l.tee.PathOf(n.ID); return err },
 		"queue":             func() error { _, err := l.tee.PersistQueue(0, 5); return err },
-		"due":               func() error { _, _, err := l.tee.DueTTLs(time.Now(), nil, 5); return err },
 		"peek":              func() error { _, _, _, err := l.tee.Peek("/d"); return err },
 		"new state machine": func() error { _, err := NewStateMachine(l.h, s); return err },
 		"new evaluator":     func() error { _, err := NewEvaluator(l.h, l.tee.StateMachine, nil, nil); return err },

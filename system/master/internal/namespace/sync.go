@@ -244,10 +244,6 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after.StorageClass = entry.StorageClass
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
 	after.Xattr = withContentXattrs(after.Xattr, nil)
-	if after.TTLAction == dfs.TTLDelete { // The TTL was meant for the old content, not for another program's.
-		after.TTL = 0
-		after.TTLSetter = ""
-	}
 
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
 	t.reindex(n, &after)

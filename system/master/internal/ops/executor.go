@@ -76,10 +76,9 @@ type Executor struct {
 	*leadership.Epoch
 	Config
 
-	slots    *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
-	pages    pageCache
-	renames  renameErrors
-	expiries expiries
+	slots   *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
+	pages   pageCache
+	renames renameErrors
 
 	mu      sync.Mutex
 	running map[runKey]*run
@@ -92,7 +91,6 @@ func New(epoch *leadership.Epoch, cfg Config) *Executor {
 	return &Executor{
 		Epoch: epoch, Config: cfg, slots: overload.NewBulkhead[dfs.MountID](epoch.Host, maxBlocking),
 		running: map[runKey]*run{}, slowUntil: map[dfs.MountID]time.Time{},
-		expiries: expiries{slots: overload.NewBulkhead[dfs.MountID](epoch.Host, ttlParallelism)},
 	}
 }
 

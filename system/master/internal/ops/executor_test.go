@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/accesstime"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/blockmap"
@@ -155,23 +154,6 @@ func TestIntentLifetime(t *testing.T) {
 		none := namespace.Request{}
 		if err := f.Evaluator.LogIntent(f.Ctx, &none, nil); err != nil || none.HasIntent {
 			t.Errorf("an intent of a request without a session: %v", err)
-		}
-	})
-}
-
-// TestTTLChecksFileAgain checks that an outdated TTL entry does not affect another file at its
-// path.
-func TestTTLChecksFileAgain(t *testing.T) {
-	withFixture(t, func(f *fixture) {
-		create := &proto.CreateFile{Path: "/f", Empty: true, WriteType: proto.WriteType(dfs.WriteMustCache), Ttl: 1}
-		err := f.do(f.Ctx, &proto.Operation{Kind: &proto.Operation_CreateFile{CreateFile: create}})
-		_ = f.Host.Sleep(f.Ctx, time.Second)
-		for _, action := range []dfs.TTLAction{dfs.TTLDelete, dfs.TTLFree} {
-			due := namespace.Due{Path: "/f", Inode: &inodestore.Inode{ID: 1 << 40}, Action: action}
-			f.expire([]namespace.Due{due}, map[dfs.MountID]bool{})
-		}
-		if n, _, _, _ := f.State.Peek("/f"); err != nil || n == nil || n.TTL == 0 {
-			t.Errorf("the file is %v: %v", n, err)
 		}
 	})
 }

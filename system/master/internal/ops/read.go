@@ -236,10 +236,6 @@ func (v *view) addAccessTime(n *inodestore.Inode, s *proto.FileStatus) error {
 func (v *view) statusFor(n *inodestore.Inode, p dfs.Path) *proto.FileStatus {
 	r, req := v.reader, v.req
 	s := namespace.ToProto(n, p, v.state.Mounts())
-	if v.state.HoldsTTL(r, n) {
-		s.Ttl = 0 // A client that copies attributes, as a move does, would put it into force.
-	}
-
 	if n.IsDir() {
 		s.Links = uint32(namespace.Links(r, n))
 		if at := namespace.EntriesChanged(r, n); !at.IsZero() {

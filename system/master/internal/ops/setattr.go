@@ -219,7 +219,7 @@ func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.
 
 // setPrimary changes the attributes of the inode at p, which must not be an additional hard link.
 // The mode, owner, group and time are changed in the under store first, if the store supports them.
-// Pins, TTLs and replication bounds exist only in the namespace.
+// Pins and replication bounds exist only in the namespace.
 func setPrimary(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {

@@ -19,7 +19,7 @@ import (
 )
 
 // Hold holds the orders in state, and marks all under-store mounts as unverified. The persist queue
-// and TTLs need no change, because the new generation has another stamp. Hold is idempotent.
+// needs no change, because the new generation has another stamp. Hold is idempotent.
 //
 // Unless fromBackup is set, the state is recent and its clients may still be running. Open writes
 // then continue, as do moves of a file to another hard link, which never replace an object.

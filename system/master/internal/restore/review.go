@@ -12,7 +12,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
-	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/jobmaster"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -22,7 +21,7 @@ import (
 )
 
 // kinds lists the kinds of held order. A cursor is an index into it, followed by a position.
-var kinds = []string{"job", "policy", "interrupted", "persist", "ttl"}
+var kinds = []string{"job", "policy", "interrupted", "persist"}
 
 const (
 	pageSize     = 256 // records that one page examines
@@ -124,12 +123,10 @@ func (r *Review) find(
 		return orders, "", err
 	case kind == "interrupted":
 		return r.findInterrupted(ctx, from)
-	case kind == "ttl":
-		return r.findFiles(ctx, inodestore.TableTTL, from, pageSize)
 	case action == proto.HeldOrdersRequest_DISCARD:
-		return r.findFiles(ctx, inodestore.TablePersist, from, slowPageSize)
+		return r.findFiles(ctx, from, slowPageSize)
 	}
-	return r.findFiles(ctx, inodestore.TablePersist, from, pageSize)
+	return r.findFiles(ctx, from, pageSize)
 }
 
 func (r *Review) findJobs(ctx context.Context, from string) (orders []order, next string, err error) {
@@ -215,27 +212,22 @@ func (r *Review) findInterrupted(ctx context.Context, from string) (orders []ord
 	return orders, next, err
 }
 
-func (r *Review) findFiles(
-	ctx context.Context, table inodestore.Table, from string, limit int,
-) ([]order, string, error) {
-	files, next, err := r.State.HeldFiles(table, []byte(from), limit)
+func (r *Review) findFiles(ctx context.Context, from string, limit int) ([]order, string, error) {
+	files, next, err := r.State.HeldFiles([]byte(from), limit)
 
 	var orders []order
 	for _, f := range files {
 		modified := f.Inode.ModTime.UTC()
 		detail := fmt.Sprintf("write %d bytes from %s to the under store",
 			f.Inode.Length, modified.Format(time.RFC3339))
-		if table == inodestore.TableTTL {
-			detail = "delete at " + modified.Add(f.Inode.TTL).Format(time.RFC3339)
-		}
 
 		end := func(release bool) error {
-			if table == inodestore.TablePersist && !release {
+			if !release {
 				if err := r.adoptStored(ctx, f); err != nil {
 					return err
 				}
 			}
-			_, err := r.Evaluator.EndHold(ctx, table, f.Inode.ID, release)
+			_, err := r.Evaluator.EndHold(ctx, f.Inode.ID, release)
 			return err
 		}
 		orders = append(orders, order{string(f.Path), detail, end})

@@ -246,7 +246,7 @@ func restoreBackup(con *console.Console, h host.Host, backup io.Reader, size int
 
 	con.Printf("master %s has the state at index %d: start it once all of its peers are restored\n", cfg.Master.ID,
 		index)
-	con.Printf("old jobs, policies, TTLs and uploads will be held: see 'forebay admin held ls'\n")
+	con.Printf("old jobs, policies and uploads will be held: see 'forebay admin held ls'\n")
 	con.Printf("credentials that were revoked after the backup will work again: repeat those revocations\n")
 	return nil
 }
@@ -361,7 +361,7 @@ available, or if a running master has a more recent journal.`,
 
 			con.Printf("master %s is now the only member of cluster %v, with all entries up to %d: start it\n",
 				id, r.Cluster, r.Index)
-			con.Printf("old jobs, policies, TTLs and uploads will be held: see 'forebay admin held ls'\n")
+			con.Printf("old jobs, policies and uploads will be held: see 'forebay admin held ls'\n")
 
 			if len(r.Removed) > 0 {
 				con.Printf("removed %s: start each with empty directories, and add it with 'forebay admin journal "+

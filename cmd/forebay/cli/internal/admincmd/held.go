@@ -21,7 +21,7 @@ func heldCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command
 	list := &cobra.Command{
 		Use: "ls [KIND [NAME]]", Short: "List held orders",
 		Long:    `List each held order with its kind, its name, and what it would do.`,
-		Example: "  forebay admin held ls\n  forebay admin held ls ttl /logs --json",
+		Example: "  forebay admin held ls\n  forebay admin held ls persist /logs --json",
 	}
 
 	release := &cobra.Command{
@@ -33,7 +33,7 @@ those that were written after the backup.`,
 
 	discard := &cobra.Command{
 		Use: "discard [KIND [NAME]]", Short: "Drop held orders without changing an under store",
-		Long: `Cancel held jobs, remove held policies, and clear held TTLs. A file that was waiting to be
+		Long: `Cancel held jobs and remove held policies. A file that was waiting to be
 persisted gets the content that its under store has. If the store has none, it becomes cache-only.`,
 		Example: "  forebay admin held discard job 7\n  forebay admin held discard persist /results",
 	}
@@ -41,7 +41,7 @@ persisted gets the content that its under store has. If the store has none, it b
 	return cmdline.Group(&cobra.Command{
 		Use: "held", Short: "Review the orders that a restore or recovery has held",
 		Long: `A restored or recovered cluster does not act on old orders until they are released. KIND is
-job, policy, persist, ttl or interrupted. NAME is a job's ID, a policy's name, or a file or directory.`,
+job, policy, persist or interrupted. NAME is a job's ID, a policy's name, or a file or directory.`,
 	},
 		withHeldAction(con, dialer, list, pb.HeldOrdersRequest_LIST),
 		withHeldAction(con, dialer, release, pb.HeldOrdersRequest_RELEASE),

@@ -3,14 +3,18 @@ package console
 
 import (
 	"bufio"
+	"context"
+	"fmt"
 	"io"
 	"log/slog"
 	"os"
+	"strings"
 	"sync/atomic"
 
 	"golang.org/x/term"
 
 	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
 )
 
@@ -40,6 +44,24 @@ func New(streams Streams) *Console {
 func IsTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// Confirm asks a question on standard error, and reports whether the next line of standard input
+// says yes. It returns false if ctx ends first.
+func (con *Console) Confirm(ctx context.Context, h host.Host, question string) bool {
+	_, _ = fmt.Fprintf(con.Err, "%s [y/N] ", question)
+
+	// An interrupt cancels ctx, but does not end the read.
+	var answer string
+	answered := h.NewEvent()
+	h.Go("read-answer", func() {
+		_, _ = fmt.Fscanln(con.In, &answer) // An error leaves no answer, which means no.
+		answered.Set()
+	})
+	if answered.Wait(ctx) != nil {
+		return false
+	}
+	return strings.EqualFold(answer, "y") || strings.EqualFold(answer, "yes")
 }
 
 // Logger returns a logger that writes to standard error with the configured level and format.

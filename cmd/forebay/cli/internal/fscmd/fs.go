@@ -40,7 +40,7 @@ and preserved in JSON.`,
 		mkdirCommand(dialer), touchCommand(dialer, h))
 	fs.AddCommand(chmodCommand(con, dialer, h), chownCommand(con, dialer, h), chgrpCommand(con, dialer, h),
 		pinCommand(con, dialer, h, true),
-		pinCommand(con, dialer, h, false), ttlCommand(con, dialer, h))
+		pinCommand(con, dialer, h, false))
 	fs.AddCommand(getXattrCommand(con, dialer), setXattrCommand(dialer), locksCommand(con, dialer))
 	fs.AddCommand(getACLCommand(con, dialer), setACLCommand(con, dialer))
 	fs.AddCommand(freeCommand(con, dialer), loadCommand(con, dialer, h), prefetchCommand(con, dialer),
@@ -217,7 +217,7 @@ func StatRows(i admin.FileInfo, row func(...any)) {
 		{"modTime", i.ModTime.Local().Format(time.RFC3339Nano)}, {"persist", i.Persist},
 		{"cachedBytes", i.CachedBytes},
 		{"pinned", i.Pinned}, {"replicationMin", i.ReplicationMin}, {"replicationMax", i.ReplicationMax},
-		{"replicationDurable", i.ReplicationDurable}, {"ttl", i.TTL}, {"ttlAction", i.TTLAction},
+		{"replicationDurable", i.ReplicationDurable},
 		{"links", i.Links}, {"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath},
 		{"fingerprint", i.Fingerprint},
 		{"xattrs", len(i.Xattr)},

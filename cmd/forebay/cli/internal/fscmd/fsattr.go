@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -116,28 +115,6 @@ func pinCommand(con *console.Console, dialer *connection.Dialer, h host.Host, pi
 		}
 		return pinWithinShares(ctx, con, c, path, set)
 	})
-	return cmd
-}
-
-func ttlCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
-	var action string
-	cmd := attributeCommand(con, dialer, h, "set-ttl DURATION PATH...",
-		"Make paths expire after a time to live (TTL); a TTL of 0 cancels expiry",
-		"  forebay fs set-ttl 72h /scratch/run-17\n  forebay fs set-ttl --action free 24h /dataset   # drop cached "+
-			"copies only\n  forebay fs set-ttl 0 /scratch/keep",
-		func(text string) (client.Attributes, error) {
-			ttl, err := time.ParseDuration(text)
-			if err != nil || ttl < 0 {
-				return client.Attributes{}, dfs.Errorf(dfs.InvalidArgument, "set TTL", text,
-					"want a duration such as 90m or 72h, or 0")
-			}
-			at, err := dfs.ParseTTLAction(action)
-			return client.Attributes{TTL: &ttl, TTLAction: &at}, err
-		})
-
-	cmd.Aliases = []string{"setTtl"}
-	cmd.Flags().StringVar(&action, "action", "delete",
-		"what to do on expiry: delete (remove the path) or free (drop only its cached data)")
 	return cmd
 }
 

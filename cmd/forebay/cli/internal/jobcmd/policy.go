@@ -2,6 +2,8 @@ package jobcmd
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -17,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/job/executor"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -34,7 +37,7 @@ The cluster enforces policies periodically, with background jobs that appear in
 'forebay job history'. These jobs run for at most a tenth of the time.`,
 		Example: "  forebay policy add models /models --pin --replicas 2\n" +
 			"  forebay policy add cold '/logs/*' --older-than 30d --free\n  forebay policy explain /logs/2026/a.log",
-	}, policyAddCommand(dialer), policyListCommand(con, dialer), policyRemoveCommand(con, dialer),
+	}, policyAddCommand(con, dialer, h), policyListCommand(con, dialer), policyRemoveCommand(con, dialer, h),
 		policyExplainCommand(con, dialer, h), policyRunCommand(con, dialer, h))
 }
 
@@ -60,9 +63,9 @@ func AgeFlag(name, text string) (int64, error) {
 
 // policyAddCommand returns the policy add command. It does not check for conflicting actions, such
 // as --pin with --free; the master rejects those.
-func policyAddCommand(dialer *connection.Dialer) *cobra.Command {
+func policyAddCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	var older, younger, unread, read, larger, smaller, before, moveTo string
-	var pin, free, persist, expire bool
+	var pin, free, persist, expire, yes bool
 	var replicas int32
 	cmd := &cobra.Command{
 		Use: "add NAME PATTERN", Short: "Add a policy, or replace the policy with that name", Args: cobra.ExactArgs(2),
@@ -76,7 +79,11 @@ say what to do with the matching files. At least one action is required.
 Policies form an ordered list, which 'forebay policy ls' shows. A new policy goes to the end,
 unless you use --before. If several policies match a file, each action is decided by the first
 policy in the list that sets it. For example, --pin=false overrides --pin in a policy further down.
-If no policy sets an action, the file keeps its own setting, such as one made with 'forebay fs pin'.`,
+If no policy sets an action, the file keeps its own setting, such as one made with 'forebay fs pin'.
+
+Before it adds a policy that removes or moves files, the command shows how many files the policy
+would affect now, and asks. Without a terminal, it needs --yes. The same applies if the replaced
+policy has kept files from being removed or moved.`,
 		Example: "  forebay policy add models /models --pin --replicas 2\n  forebay policy add large '/logs/*/*.gz' " +
 			"--larger-than 1GiB --older-than 7d --free\n" +
 			"  forebay policy add scratch /tmp --older-than 48h --expire\n  forebay policy add safe /results " +
@@ -100,6 +107,7 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 	f.BoolVar(&expire, "expire", false, "delete matching files, including from the under store")
 	f.StringVar(&before, "before", "",
 		"put this policy ahead of the policy with this `name` in the list, so that it takes precedence")
+	f.BoolVar(&yes, "yes", false, yesUsage)
 
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
 		p := &pb.Policy{Name: args[0], Pattern: args[1]}
@@ -137,10 +145,57 @@ If no policy sets an action, the file keeps its own setting, such as one made wi
 
 		// MoveTo needs no such check, because its zero value means unset.
 		p.MoveTo = moveTo
+		after, err := admin.For(c).PreviewPolicy(ctx, p, before)
+		if err != nil {
+			return err
+		}
+		if err := confirmChange(ctx, con, h, c, p.Name, after.Policies, yes); err != nil {
+			return err
+		}
+
 		_, err = admin.For(c).PutPolicy(ctx, p, before)
 		return err
 	})
 	return cmd
+}
+
+const yesUsage = "do not ask before files are removed or moved"
+
+// confirmChange shows which files would be removed or moved if a change to the named policy made
+// after the list of policies. It returns an error unless yes is set or the user agrees. A policy
+// that removes or moves files needs that even if no file matches yet.
+func confirmChange(
+	ctx context.Context, con *console.Console, h host.Host, c *client.Client, name string, after []*pb.Policy, yes bool,
+) error {
+	const op = "change policy"
+	current, err := admin.For(c).Policies(ctx)
+	if err != nil {
+		return err
+	}
+
+	impact, err := executor.PolicyImpact(ctx, c, name, current.Policies, after, h.Now())
+	if err != nil {
+		return dfs.Wrap(err, "count the files that policy would affect", name)
+	}
+	if impact.Example == "" && !job.RemovesOrMoves(job.PolicyNamed(after, name)) {
+		return nil
+	}
+
+	text := fmt.Sprintf("the policies would now remove %d files (%s) and move %d files (%s)",
+		impact.Removed.Files, console.BytesText(impact.Removed.Bytes, true),
+		impact.Moved.Files, console.BytesText(impact.Moved.Bytes, true))
+	if impact.Example != "" {
+		text += ", such as " + console.Escape(string(impact.Example))
+	}
+	if !yes && !console.IsTerminal(con.In) {
+		return dfs.Errorf(dfs.InvalidArgument, op, name, "%s: confirm that with --yes", text)
+	}
+
+	_, _ = fmt.Fprintln(con.Err, text)
+	if !yes && !con.Confirm(ctx, h, "Continue?") {
+		return dfs.Errorf(dfs.Canceled, op, name, "nothing was changed")
+	}
+	return nil
 }
 
 func policyListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
@@ -196,22 +251,43 @@ func ConditionsText(p *pb.Policy) string {
 	return strings.Join(out, ", ")
 }
 
-func policyRemoveCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
-	return &cobra.Command{
+func policyRemoveCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
+	var yes bool
+	remove := func(ctx context.Context, c *client.Client, name string) error {
+		set, err := admin.For(c).Policies(ctx)
+		if err != nil {
+			return err
+		}
+
+		after := slices.DeleteFunc(set.Policies, func(p *pb.Policy) bool { return p.Name == name })
+		if err := confirmChange(ctx, con, h, c, name, after, yes); err != nil {
+			return err
+		}
+
+		_, err = admin.For(c).RemovePolicy(ctx, name)
+		return err
+	}
+
+	cmd := &cobra.Command{
 		Use: "rm NAME...", Short: "Remove policies without undoing their effects",
 		Long: `Remove policies, so that the cluster stops applying them. Changes that a policy has already made
-remain; for example, files that it pinned stay pinned.`,
+remain; for example, files that it pinned stay pinned.
+
+If a policy has kept others from removing or moving files, the command shows how many files that
+would affect now, and asks. Without a terminal, it then needs --yes.`,
 		Args:    cobra.MinimumNArgs(1),
 		Example: "  forebay policy rm cold",
 		RunE: dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 			var failed console.Failures
 			for _, name := range args {
-				_, err := admin.For(c).RemovePolicy(ctx, name)
-				failed.Add(con, err)
+				failed.Add(con, remove(ctx, c, name))
 			}
 			return failed.Result()
 		}),
 	}
+
+	cmd.Flags().BoolVar(&yes, "yes", false, yesUsage)
+	return cmd
 }
 
 // explanation is the JSON form of how one policy applies to one file. Actions lists all of the

@@ -1,6 +1,6 @@
 import { optional, request } from "../api.js";
 import { h, name } from "../dom.js";
-import { bytes, count, dateTime, goDuration, none, percent, plural } from "../format.js";
+import { bytes, count, dateTime, none, percent, plural } from "../format.js";
 import {
   badge, bar, button, card, confirm, empty, facts, href, icon, message, meter, pagedTable, stats, table, toast,
 } from "../ui.js";
@@ -207,8 +207,7 @@ function file(view, entry, blocks) {
     ["Durability", badge(...persistence[entry.persist])],
     entry.ufsPath && ["In the under store", name(entry.ufsPath)],
     ["Pinned", entry.pinned ? "Yes" : "No"],
-    ["Replicas", `at least ${entry.replicationMin}${entry.replicationMax ? `, at most ${entry.replicationMax}` : ""}`],
-    entry.ttl !== "0s" && ["Time to live", `${goDuration(entry.ttl)}, then ${entry.ttlAction.toLowerCase()}`]));
+    ["Replicas", `at least ${entry.replicationMin}${entry.replicationMax ? `, at most ${entry.replicationMax}` : ""}`]));
   if (!blocks) return details;
   const share = entry.cachedBytes / entry.length;
   const workers = new Set(blocks.flatMap((block) => block.workers));
