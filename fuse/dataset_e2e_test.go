@@ -106,8 +106,10 @@ func TestDatasetEpochs(t *testing.T) {
 			for k, i := range order {
 				if epoch == 1 && k == files/2 {
 					// Evict the files, so that prefetched block locations become stale.
-					_, err := c.Free(t.Context(), "/set", client.FreeOptions{Recursive: true})
-					ok(t, err)
+					for _, e := range entries {
+						_, err := c.Free(t.Context(), "/set/"+e.Name(), client.FreeOptions{})
+						ok(t, err)
+					}
 				}
 
 				path := filepath.Join(dir, entries[i].Name())

@@ -179,14 +179,19 @@ func (c command) files() *access {
 // jobs returns an interface that submits a job for each operation and waits for it.
 func (c command) jobs() *access {
 	submit := func(ctx context.Context, args ...string) error {
-		return c.do(ctx, slices.Concat([]string{"job", "submit"}, args, []string{"--watch"})...)
+		id, err := c.run(ctx, nil, slices.Concat([]string{"fs"}, args, []string{"--background"})...)
+		if err != nil {
+			return err
+		}
+		return c.do(ctx, "job", "watch", string(bytes.TrimSpace(id)))
 	}
+
 	return &access{
 		name: "jobs", weight: 6,
-		remove: func(ctx context.Context, path string) error { return submit(ctx, "remove", path) },
-		rename: func(ctx context.Context, from, to string) error { return submit(ctx, "move", from, to) },
+		remove: func(ctx context.Context, path string) error { return submit(ctx, "rm", "-r", path) },
+		rename: func(ctx context.Context, from, to string) error { return submit(ctx, "mv", "-f", from, to) },
 		copy: func(ctx context.Context, from, to string) error {
-			if err := submit(ctx, "copy", from, to); err != nil {
+			if err := submit(ctx, "cp", "-f", from, to); err != nil {
 				return err
 			}
 			return submit(ctx, "load", to)

@@ -205,7 +205,7 @@ func (r *guide) interrupt() {
 // cached parses a line of du output into the total and cached bytes.
 func cached(out string) (all, in string) {
 	f := strings.Fields(out)
-	if len(f) != 4 || f[2] != "cached" {
+	if len(f) != 8 || f[2] != "cached" {
 		return "", "not du's form: " + out
 	}
 	return f[0], f[1]
@@ -252,13 +252,13 @@ func TestLocalClusterGuide(t *testing.T) {
 			}
 		},
 		"forebay fs load /go/src/net": func(r *guide, line string) {
-			contains("/go/src/net: ", "files loaded")(r, line)
+			contains("load /go/src/net", "done", " 0 failed")(r, line)
 		},
-		"forebay fs checksum /go/src/net/net.go":      contains("/go/src/net/net.go"),
-		"sha256sum $(go env GOROOT)/src/net/net.go":   (*guide).checkSum,
-		"forebay fs rm /go/VERSION":                   (*guide).checkRefused,
-		"forebay job submit load /go/src/fmt --watch": contains("load /go/src/fmt", "done", " 0 failed"),
-		"forebay job submit copy /go/src/fmt /fmt --watch": func(r *guide, line string) {
+		"forebay fs checksum /go/src/net/net.go":    contains("/go/src/net/net.go"),
+		"sha256sum $(go env GOROOT)/src/net/net.go": (*guide).checkSum,
+		"forebay fs rm /go/VERSION":                 (*guide).checkRefused,
+		"forebay fs load /go/src/fmt":               contains("load /go/src/fmt", "done", " 0 failed"),
+		"forebay fs cp -r /go/src/fmt /fmt": func(r *guide, line string) {
 			contains("-> /fmt", "done", " 0 failed")(r, line)
 			r.ok("diff -r $(go env GOROOT)/src/fmt " + guideDir + "/under/fmt")
 		},

@@ -115,7 +115,7 @@ func TestPersistHasWritersRights(t *testing.T) {
 		s.wantInStore("/m/d/ann", true)
 		s.wantInStore("/m/d/eve", false)
 
-		_, err := s.client.Persist(s.ctx, "/m/d", true)
+		_, err := s.client.Persist(s.ctx, "/m/d/eve")
 		s.check(err)
 		s.wait()
 		s.wantInStore("/m/d/eve", true)
@@ -149,7 +149,7 @@ func TestCachedDirectoryYields(t *testing.T) {
 		s.putOutside("/m/d/f")
 
 		s.wantKind(s.eve.Rename(s.ctx, "/m/d/planted", "/m/d/f"), dfs.PermissionDenied)
-		_, err := s.eve.Persist(s.ctx, "/m/d/planted", false)
+		_, err := s.eve.Persist(s.ctx, "/m/d/planted")
 		s.wantKind(err, dfs.PermissionDenied)
 		s.wantUnreadable("/m/d/f")
 	})

@@ -64,21 +64,14 @@ func TestPersistStatus(t *testing.T) {
 		return b.client.SetAttr(ctx, "/closed", client.Attributes{Mode: new(uint32(0o711))})
 	})
 
-	persist := func(p dfs.Path) {
-		b.step("persist", func(ctx context.Context) error {
-			_, err := b.client.Persist(ctx, string(p), true)
-			return err
-		})
-	}
-
 	b.wantPersistStatus("before Persist", b.client, "/", [3]int{})
 	b.setStoreFaults(store.Faults{Down: true})
-	persist("/open")
+	b.queueForPersisting("/open")
 	b.wantPersistStatus("at once", b.client, "/", [3]int{open, 0, 0})
 	b.advance(time.Minute)
 	b.wantPersistStatus("without the store", b.client, "/open", [3]int{0, open, 0})
 	b.c.Workers[0].Crash()
-	persist("/closed")
+	b.queueForPersisting("/closed")
 	b.advance(40 * time.Second)
 	b.wantPersistStatus("without the worker", b.client, "/", [3]int{0, 0, open + closed})
 	b.wantPersistStatus("one file", b.client, "/closed/in/f1", [3]int{0, 0, 1})
@@ -131,10 +124,7 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 		w.Pause()
 	}
 
-	b.step("persist", func(ctx context.Context) error {
-		_, err := b.client.Persist(ctx, "/", true)
-		return err
-	})
+	b.queueForPersisting("/")
 	b.wantPersistStatus("sibling with the same prefix", b.client, "/a", [3]int{3})
 
 	b.step("change", func(ctx context.Context) error {
@@ -147,4 +137,17 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 	b.wantPersistStatus("new directory", b.client, "/ab", [3]int{2})
 	b.wantPersistStatus("through a hard link", b.client, "/second", [3]int{1})
 	b.wantPersistStatus("each once", b.client, "/", [3]int{3})
+}
+
+// queueForPersisting queues the files of a tree. Unlike a job, it needs no worker.
+func (b *testCluster) queueForPersisting(root string) {
+	b.t.Helper()
+	b.step("persist", func(ctx context.Context) error {
+		return b.client.WalkDir(ctx, root, func(path string, s *dfs.FileStatus, err error) error {
+			if err == nil && !s.IsDir() {
+				_, err = b.client.Persist(ctx, path)
+			}
+			return err
+		}, client.WithoutSync())
+	})
 }

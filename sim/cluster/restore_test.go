@@ -109,8 +109,8 @@ func restoredWithOrders(t *testing.T) *testCluster {
 	b.step("give orders", func(ctx context.Context) error {
 		policy := &proto.Policy{Name: "expire", Pattern: "/logs", Expire: new(true)}
 		_, policyErr := admin.For(b.client).PutPolicy(ctx, policy, "")
-		_, queuedErr := b.client.Persist(ctx, "/queued", false)
-		_, replacedErr := b.client.Persist(ctx, "/replaced", false)
+		_, queuedErr := b.client.Persist(ctx, "/queued")
+		_, replacedErr := b.client.Persist(ctx, "/replaced")
 		return errors.Join(policyErr, queuedErr, replacedErr)
 	})
 

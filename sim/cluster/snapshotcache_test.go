@@ -80,7 +80,7 @@ func (b cachedSnapshots) setPinned(path string, pinned bool) {
 func (b cachedSnapshots) free(path string, force bool) {
 	b.t.Helper()
 	b.step("free", func(ctx context.Context) error {
-		_, err := b.client.Free(ctx, path, client.FreeOptions{Recursive: true, Force: force})
+		_, err := admin.For(b.client).RunJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{path}, Force: force})
 		return err
 	})
 }

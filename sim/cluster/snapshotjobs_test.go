@@ -63,7 +63,7 @@ func (r snapshotRig) start(name string, o admin.SnapshotOptions) uint64 {
 func (r snapshotRig) finish(id uint64) *admin.SnapshotInfo {
 	r.t.Helper()
 	j := r.waitForJob(id)
-	if err := admin.SnapshotJobError(j); err != nil {
+	if err := admin.JobError(j); err != nil {
 		r.t.Fatal(err)
 	}
 	return admin.DescribeSnapshotJob(j)
@@ -133,7 +133,7 @@ func (r snapshotRig) wantNoRepository() {
 
 func (r snapshotRig) wantFailure(id uint64, kind dfs.Kind, text string) {
 	r.t.Helper()
-	if err := admin.SnapshotJobError(r.waitForJob(id)); !dfs.IsKind(err, kind) || !strings.Contains(err.Error(), text) {
+	if err := admin.JobError(r.waitForJob(id)); !dfs.IsKind(err, kind) || !strings.Contains(err.Error(), text) {
 		r.t.Errorf("error = %v, want %v with %q", err, kind, text)
 	}
 }

@@ -312,7 +312,7 @@ func TestPolicyFreesUncertainCopies(t *testing.T) {
 func (b *testCluster) freeAll() {
 	b.t.Helper()
 	b.step("free", func(ctx context.Context) error {
-		_, err := b.client.Free(ctx, "/", client.FreeOptions{Recursive: true})
+		_, err := admin.For(b.client).RunJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{"/"}})
 		return err
 	})
 }
@@ -343,7 +343,14 @@ func TestFreeAfterFailover(t *testing.T) {
 	b.c.Workers[0].Pause()
 	b.c.CrashMaster(b.c.Leader())
 	b.cachedBytes() // After this timeout, the leader does not call the worker.
-	b.freeAll()
+	b.step("free", func(ctx context.Context) error {
+		return b.client.WalkDir(ctx, "/", func(path string, s *dfs.FileStatus, err error) error {
+			if err == nil && !s.IsDir() {
+				_, err = b.client.Free(ctx, path, client.FreeOptions{})
+			}
+			return err
+		})
+	})
 	b.c.Workers[0].Resume()
 
 	b.advance(time.Minute)

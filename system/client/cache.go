@@ -18,25 +18,25 @@ func (c *Client) Locate(ctx context.Context, name string) ([]dfs.BlockLocation, 
 
 // FreeOptions controls Free.
 type FreeOptions struct {
-	Recursive bool // also evict the files below a directory
-	Force     bool // also evict pinned files
+	Force bool // evict the file even if it is pinned
 }
 
-// Free evicts the cached data of the named file or tree, and returns the number of files affected.
-// It skips files that are not persisted, and pinned files unless o.Force is set. It waits for the
-// workers, but one that does not answer within two seconds drops its copies later.
+// Free evicts the cached data of the named file. It returns 1, or 0 if the file must stay cached
+// because it is not persisted. It waits for the workers, but one that does not answer within two
+// seconds drops its copies later. To free a tree, submit a job; see package admin.
 func (c *Client) Free(ctx context.Context, name string, o FreeOptions) (int64, error) {
-	result, err := c.p.View.Free(ctx, &pb.Free{Path: name, Recursive: o.Recursive, Force: o.Force})
+	result, err := c.p.View.Free(ctx, &pb.Free{Path: name, Force: o.Force})
 	return result.GetFilesAffected(), err
 }
 
-// Persist queues the named file or tree to be written to the under store, and returns the number of
-// files queued. It does not wait; FileStatus.Persist shows the progress. If name is a file that is
-// still being written, Persist returns Incomplete. Within a tree, such files are skipped.
-func (c *Client) Persist(ctx context.Context, name string, recursive bool) (int64, error) {
-	return c.counted(ctx, "persist", name, &pb.Operation{Kind: &pb.Operation_Persist{
-		Persist: &pb.Persist{Path: name, Recursive: recursive},
-	}})
+// Persist queues the named file to be written to the under store. It returns 1, or 0 if the file is
+// persisted or was queued already. It does not wait; FileStatus.Persist shows the progress. If the
+// file is still being written, Persist returns Incomplete. To persist a tree, submit a job; see
+// package admin.
+func (c *Client) Persist(ctx context.Context, name string) (int64, error) {
+	op := &pb.Operation{Kind: &pb.Operation_Persist{Persist: &pb.Persist{Path: name}}}
+	result, err := c.p.View.Mutate(ctx, "persist", name, op, session.Unary)
+	return result.GetFilesAffected(), err
 }
 
 // LoadMetadata syncs name and its children, or all of its descendants, with the under stores. It
@@ -60,17 +60,6 @@ func (c *Client) LoadMetadata(ctx context.Context, name string, recursive bool) 
 		}
 		op = &pb.Load{Path: cmp.Or(result.Resolved.GetPath(), op.Path), Recursive: recursive, Cursor: result.Cursor}
 	}
-}
-
-// counted executes a long-running mutation that returns the number of entries that it affected. If
-// a response is lost, the retry continues the work, and the count omits the entries of the first
-// attempt.
-func (c *Client) counted(ctx context.Context, op string, name string, operation *pb.Operation) (int64, error) {
-	result, err := c.p.View.Mutate(ctx, op, name, operation, session.Unary)
-	if err != nil {
-		return 0, err
-	}
-	return result.FilesAffected, nil
 }
 
 // Cache makes workers cache the whole file with the given number of replicas, and returns the

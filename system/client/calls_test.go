@@ -174,18 +174,18 @@ func clusterCalls(t *testing.T) []call {
 				Kind: &pb.Operation_ChangeMount{ChangeMount: &pb.ChangeMount{Path: "/m", ReadOnly: true, Swap: "/n"}},
 			}, []string{"change mount", "/m"}, false},
 		{"free", func(ctx context.Context, c *client.Client) error {
-			n, err := c.Free(ctx, "/a", client.FreeOptions{Recursive: true})
+			n, err := c.Free(ctx, "/a", client.FreeOptions{})
 			return counts("free", n, err)
-		}, &pb.Operation{Kind: &pb.Operation_Free{Free: &pb.Free{Path: "/a", Recursive: true}}},
+		}, &pb.Operation{Kind: &pb.Operation_Free{Free: &pb.Free{Path: "/a"}}},
 			[]string{"free", "/a"}, false},
 		{"forced free", func(ctx context.Context, c *client.Client) error {
 			n, err := c.Free(ctx, "/a", client.FreeOptions{Force: true})
 			return counts("free", n, err)
 		}, &pb.Operation{Kind: &pb.Operation_Free{Free: &pb.Free{Path: "/a", Force: true}}}, []string{"free"}, false},
 		{"persist", func(ctx context.Context, c *client.Client) error {
-			n, err := c.Persist(ctx, "/a", true)
+			n, err := c.Persist(ctx, "/a")
 			return counts("persist", n, err)
-		}, &pb.Operation{Kind: &pb.Operation_Persist{Persist: &pb.Persist{Path: "/a", Recursive: true}}},
+		}, &pb.Operation{Kind: &pb.Operation_Persist{Persist: &pb.Persist{Path: "/a"}}},
 			[]string{"persist", "/a"}, false},
 		{"load", func(ctx context.Context, c *client.Client) error {
 			n, err := c.LoadMetadata(ctx, "/a", true)

@@ -163,8 +163,8 @@ func (s *Scheduler) setTimer(t *task) {
 	}
 }
 
-// expire handles the leases and backoffs that have ended.
-func (s *Scheduler) expire(now time.Time) {
+// ExpireLeases handles the leases and backoffs that have ended.
+func (s *Scheduler) ExpireLeases(now time.Time) {
 	for len(s.timers) > 0 && !s.timers[0].at.After(now) {
 		x := heap.Pop(&s.timers).(timer)
 		t := x.t

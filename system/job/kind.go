@@ -123,6 +123,8 @@ func Check(spec *proto.JobSpec) error {
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "%d sources: want one, and one target", len(spec.Paths))
 	case spec.Delete && k.Name != Copy:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "only a %s job can delete extra files from its target", Copy)
+	case (spec.NoReplace || spec.WriteType != nil || spec.BlockSize != 0) && k.Name != Copy:
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "only a %s job has options for the files that it writes", Copy)
 	case spec.MaxRate < 0 || spec.MaxRequests < 0:
 		return dfs.Errorf(dfs.InvalidArgument, op, "",
 			"the limits of %d bytes and %d requests per second must not be negative", spec.MaxRate, spec.MaxRequests)

@@ -2,6 +2,7 @@ package job
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -15,7 +16,7 @@ import (
 // Lease assigns the next task to an executor, or returns nil if there is none. Leases are not
 // journaled. The caller may keep the response, which shares no mutable state with the scheduler.
 func (s *Scheduler) Lease(now time.Time, executor string) *proto.LeaseTaskResponse {
-	s.expire(now)
+	s.ExpireLeases(now)
 	s.startPolicyRun(now)
 
 	for e := s.queue.next(); e != nil; e = s.queue.next() {
@@ -211,6 +212,8 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		return
 	}
 
+	e.job.ErrorKind = cmp.Or(e.job.ErrorKind, r.ErrorKind, uint32(r.Error.GetKind()))
+
 	total := e.job.Counts
 	total.Bytes += counts.Bytes
 	total.Removed += counts.Removed
@@ -279,7 +282,6 @@ func (s *Scheduler) finishSnapshotStep(now time.Time, t *task, r *proto.ReportTa
 		e.addProblem(p)
 	}
 	if err := rpc.ErrorFromProto(r.Error); err != nil {
-		e.job.ErrorKind = uint32(dfs.KindOf(err))
 		s.end(now, e, proto.JobState_JOB_FAILED, err.Error())
 		return
 	}
@@ -311,7 +313,7 @@ func fullReason(kind string, err error) string {
 	if kind == Evacuate {
 		return dfs.DetailOf(err)
 	}
-	return "the target is full: free some space and submit the job again; copied files will be skipped"
+	return "the target is full: free some space and run the command again; copied files will be skipped"
 }
 
 // addListed creates the tasks that a listing task has found. The new tasks, the job's counts and
@@ -426,6 +428,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 	if counts.Found == 0 && !k.System && !slices.ContainsFunc(e.job.Roots, func(r *proto.JobRoot) bool {
 		return r.Pattern == ""
 	}) {
+		e.job.ErrorKind = uint32(dfs.NotFound)
 		s.end(now, e, proto.JobState_JOB_FAILED, "no file matches "+strings.Join(e.job.Spec.Paths, " "))
 		return
 	}

@@ -96,7 +96,7 @@ func TestQuotasNeverExceedLimit(t *testing.T) {
 			}
 			check("a round")
 			b.now = b.now.Add(RenewTime)
-			b.expire(b.now) // Expire the leases of dead executors.
+			b.ExpireLeases(b.now) // Expire the leases of dead executors.
 		}
 
 		sum := uint32(0)

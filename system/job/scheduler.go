@@ -291,6 +291,12 @@ func (s *Scheduler) Get(id uint64) *proto.Job {
 	return nil
 }
 
+// HasReadyTask reports whether a job is waiting for an executor to lease one of its tasks.
+func (s *Scheduler) HasReadyTask(id uint64) bool {
+	e, ok := s.jobs.Get(id)
+	return ok && e.runnable() && (e.ready > 0 || s.listingDue(e))
+}
+
 // List returns up to limit jobs for which want returns true, newest first. It lists finished jobs
 // if ended is true, and unfinished jobs otherwise. If before is not 0, it returns only lower IDs.
 // The page also ends at rpc.MaxListBytes. more reports whether further jobs match.

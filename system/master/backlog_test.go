@@ -45,10 +45,6 @@ func TestTreesWaitForWorkers(t *testing.T) {
 		op   *proto.Operation
 		want proto.WorkerCommand_Action
 	}{
-		"free": {
-			&proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/d", Recursive: true}}},
-			proto.WorkerCommand_FREE,
-		},
 		"pin": {
 			&proto.Operation{
 				Kind: &proto.Operation_SetAttribute{
@@ -84,7 +80,7 @@ func TestTreesWaitForWorkers(t *testing.T) {
 // TestFreeAndSilentWorker checks that an unresponsive worker with a full command queue delays a
 // Free operation only until the worker is declared lost or the caller's deadline passes.
 func TestFreeAndSilentWorker(t *testing.T) {
-	free := &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/d", Recursive: true}}}
+	free := &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m/d/0000"}}}
 	for lostAfter, want := range map[time.Duration]dfs.Kind{
 		5 * time.Second: dfs.KindOf(nil), time.Hour: dfs.DeadlineExceeded,
 	} {

@@ -212,8 +212,8 @@ func testPermissionsOfWalks(t *testing.T) {
 
 	for name, op := range map[string]*proto.Operation{
 		"remove":  opRemove("/open", true),
-		"free":    {Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/open", Recursive: true}}},
-		"persist": {Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: "/open", Recursive: true}}},
+		"free":    {Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/open/shut/f"}}},
+		"persist": {Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: "/open/shut/f"}}},
 		"mount":   opMount("/x", "mem://nowhere", false),
 		"load":    {Kind: &proto.Operation_Load{Load: &proto.Load{Path: "/private", Recursive: true}}},
 	} {

@@ -153,8 +153,8 @@ func testOperationsThroughLinks(t *testing.T) {
 	for _, p := range []string{"/m/f", "/m/d"} {
 		for _, op := range []*proto.Operation{
 			{Kind: &proto.Operation_LockFile{LockFile: &proto.LockFile{Path: p, Inode: id, Delegate: true}}},
-			{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p, Recursive: true}}},
-			{Kind: &proto.Operation_Free{Free: &proto.Free{Path: "/m", Recursive: true}}},
+			{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p}}},
+			{Kind: &proto.Operation_Free{Free: &proto.Free{Path: p}}},
 			{Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: p, Mode: &mode}}},
 			{Kind: &proto.Operation_Load{Load: &proto.Load{Path: p}}},
 		} {
@@ -162,12 +162,6 @@ func testOperationsThroughLinks(t *testing.T) {
 				t.Errorf("%T by %s: %v", op.Kind, p, err)
 			}
 		}
-	}
-
-	if err := r.send(testContext(t), &proto.Operation{
-		Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: "/m", Recursive: true}},
-	}); err != nil {
-		t.Error(err)
 	}
 }
 

@@ -151,8 +151,12 @@ func (s *jobsServer) Get(ctx context.Context, r *proto.GetJobRequest) (*proto.Jo
 	}
 
 	var found *proto.Job
-	err = l.jobs.With(ctx, func(_ time.Time, all *job.Scheduler) error {
+	err = l.jobs.With(ctx, func(now time.Time, all *job.Scheduler) error {
+		all.ExpireLeases(now) // Without executors, no other call would do that.
 		found, err = s.m.visible(all, op, r.Id, r.Identity)
+		if err == nil {
+			found.NoExecutor = all.HasReadyTask(r.Id) && l.jobs.NoExecutor()
+		}
 		return err
 	})
 	return found, rpc.ToStatus(err)

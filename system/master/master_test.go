@@ -371,9 +371,9 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 	case "load":
 		op = &proto.Operation{Kind: &proto.Operation_Load{Load: &proto.Load{Path: a[0], Recursive: a[1] == "-r"}}}
 	case "persist":
-		op = &proto.Operation{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: a[0], Recursive: true}}}
+		op = &proto.Operation{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: a[0]}}}
 	case "free":
-		op = &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: a[0], Recursive: true}}}
+		op = &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: a[0]}}}
 	case "put":
 		return r.put(a[0], a[1])
 	default:

@@ -11,7 +11,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -160,8 +159,7 @@ func testWalkVisitsNewEntries(t *testing.T) {
 	}
 }
 
-// TestWalkAgainstModel checks on random trees that Walk visits everything, and that WalkAs stops at
-// the first inaccessible entry.
+// TestWalkAgainstModel checks on random trees that Walk visits everything.
 func TestWalkAgainstModel(t *testing.T) { testenv.Virtual(t, testWalkAgainstModel) }
 
 func testWalkAgainstModel(t *testing.T) {
@@ -206,29 +204,5 @@ func testWalkAgainstModel(t *testing.T) {
 			t.Fatalf("seed %d: visited %v, %v; want %v", seed, got, err, want)
 		}
 
-		allowed := slices.IndexFunc(want, func(p string) bool {
-			need := uint32(namespace.PermWrite)
-			if slices.Contains(dirs, p) {
-				need = namespace.PermRead | namespace.PermSearch
-			}
-			return modes[p]&need != need
-		})
-
-		refused := allowed >= 0
-		if refused {
-			want = want[:allowed]
-		}
-
-		var got []string
-		who := &namespace.Request{Identity: dfs.Identity{User: "bob"}, Superuser: "root"}
-		err := r.m.leader.Load().WalkAs(context.Background(), who, "/d", namespace.PermWrite, "test", func(
-			at dfs.Path, _ *inodestore.Inode,
-		) error {
-			got = append(got, string(at))
-			return nil
-		})
-		if !slices.Equal(got, want) || dfs.IsKind(err, dfs.PermissionDenied) != refused || (!refused && err != nil) {
-			t.Fatalf("seed %d: visited %v, %v; want %v, refused %v", seed, got, err, want, refused)
-		}
 	}
 }

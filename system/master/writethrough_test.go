@@ -367,10 +367,10 @@ func TestRecursiveAttributes(t *testing.T) {
 	}
 }
 
-// TestBulkOperations checks the errors and counts of free, persist and load.
-func TestBulkOperations(t *testing.T) { testenv.Virtual(t, testBulkOperations) }
+// TestFreePersistAndLoad checks the errors and counts of free, persist and load.
+func TestFreePersistAndLoad(t *testing.T) { testenv.Virtual(t, testFreePersistAndLoad) }
 
-func testBulkOperations(t *testing.T) {
+func testFreePersistAndLoad(t *testing.T) {
 	r := newMountedRig(t)
 	r.must(opMkdir("/m/d"))
 	r.mustPut("/m/d/through", "THROUGH")
@@ -382,14 +382,11 @@ func testBulkOperations(t *testing.T) {
 		Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/d/pinned", Pinned: &pinned}},
 	})
 
-	free := func(p string, recursive, force bool) *proto.Operation {
-		return &proto.Operation{
-			Kind: &proto.Operation_Free{Free: &proto.Free{Path: p, Recursive: recursive, Force: force}},
-		}
+	free := func(p string, force bool) *proto.Operation {
+		return &proto.Operation{Kind: &proto.Operation_Free{Free: &proto.Free{Path: p, Force: force}}}
 	}
-
-	persist := func(p string, recursive bool) *proto.Operation {
-		return &proto.Operation{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p, Recursive: recursive}}}
+	persist := func(p string) *proto.Operation {
+		return &proto.Operation{Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p}}}
 	}
 	load := func(p string) *proto.Operation {
 		return &proto.Operation{Kind: &proto.Operation_Load{Load: &proto.Load{Path: p, Recursive: true}}}
@@ -399,17 +396,16 @@ func testBulkOperations(t *testing.T) {
 		want  dfs.Kind
 		count int64
 	}{
-		"free a directory":           {free("/m/d", false, false), dfs.IsDirectory, 0},
-		"free all":                   {free("/m/d", true, false), 0, 1},
-		"free all by force":          {free("/m/d", true, true), 0, 2},
-		"free a pinned file":         {free("/m/d/pinned", false, false), dfs.InvalidArgument, 0},
-		"free by force":              {free("/m/d/pinned", false, true), 0, 1},
-		"free an unpersisted file":   {free("/m/d/cached", false, false), 0, 0},
-		"free a missing path":        {free("/m/none", false, false), dfs.NotFound, 0},
-		"persist a directory":        {persist("/m/d", false), dfs.IsDirectory, 0},
-		"persist a persisted file":   {persist("/m/d/through", false), 0, 0},
-		"persist an incomplete file": {persist("/m/d/open", false), dfs.Incomplete, 0},
-		"persist a missing path":     {persist("/m/none", true), dfs.NotFound, 0},
+		"free a directory":           {free("/m/d", false), dfs.IsDirectory, 0},
+		"free a file":                {free("/m/d/through", false), 0, 1},
+		"free a pinned file":         {free("/m/d/pinned", false), dfs.InvalidArgument, 0},
+		"free by force":              {free("/m/d/pinned", true), 0, 1},
+		"free an unpersisted file":   {free("/m/d/cached", false), 0, 0},
+		"free a missing path":        {free("/m/none", false), dfs.NotFound, 0},
+		"persist a directory":        {persist("/m/d"), dfs.IsDirectory, 0},
+		"persist a persisted file":   {persist("/m/d/through"), 0, 0},
+		"persist an incomplete file": {persist("/m/d/open"), dfs.Incomplete, 0},
+		"persist a missing path":     {persist("/m/none"), dfs.NotFound, 0},
 		"load a missing path":        {load("/m/none"), dfs.NotFound, 0},
 		"load all":                   {load("/m"), 0, 2},
 	} {
@@ -420,9 +416,9 @@ func testBulkOperations(t *testing.T) {
 		}
 	}
 
-	if res := r.must(persist("/m", true)); res.FilesAffected != 1 {
+	if res := r.must(persist("/m/d/cached")); res.FilesAffected != 1 {
 		// This persist request comes last, because it would change the counts of the cases above.
-		t.Errorf("recursive persist queued %d files, want 1", res.FilesAffected)
+		t.Errorf("persist queued %d files, want 1", res.FilesAffected)
 	}
 }
 

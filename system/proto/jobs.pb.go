@@ -1443,6 +1443,9 @@ type JobSpec struct {
 	// policy: files that have not changed since this time, in Unix nanoseconds, were dealt with by an
 	// earlier run. It is 0 if all files must be examined.
 	Since         int64         `protobuf:"varint,19,opt,name=since,proto3" json:"since,omitempty"`
+	NoReplace     bool          `protobuf:"varint,20,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`                                 // copy: a file fails if the target has another of its name
+	WriteType     *WriteType    `protobuf:"varint,21,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType,oneof" json:"write_type,omitempty"` // copy: the default is THROUGH
+	BlockSize     int64         `protobuf:"varint,22,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`                                 // copy: in bytes; 0 means that of the source
 	Snapshot      *SnapshotSpec `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1607,6 +1610,27 @@ func (x *JobSpec) GetAttributes() *SetAttribute {
 func (x *JobSpec) GetSince() int64 {
 	if x != nil {
 		return x.Since
+	}
+	return 0
+}
+
+func (x *JobSpec) GetNoReplace() bool {
+	if x != nil {
+		return x.NoReplace
+	}
+	return false
+}
+
+func (x *JobSpec) GetWriteType() WriteType {
+	if x != nil && x.WriteType != nil {
+		return *x.WriteType
+	}
+	return WriteType_WRITE_TYPE_CACHE_THROUGH
+}
+
+func (x *JobSpec) GetBlockSize() int64 {
+	if x != nil {
+		return x.BlockSize
 	}
 	return 0
 }
@@ -1888,13 +1912,15 @@ type Job struct {
 	LastTask  uint64                 `protobuf:"varint,15,opt,name=last_task,json=lastTask,proto3" json:"last_task,omitempty"`
 	Finishing bool                   `protobuf:"varint,16,opt,name=finishing,proto3" json:"finishing,omitempty"` // the JOB_FINISH or JOB_PRUNE task has been created
 	// The number of unfinished tasks. This field and running are set only in responses.
-	Tasks         int32           `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`
-	Running       int32           `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
-	Planned       []string        `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
-	LastRetry     string          `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
-	Held          bool            `protobuf:"varint,21,opt,name=held,proto3" json:"held,omitempty"`                           // see HeldOrder; responses show such a job as paused
+	Tasks     int32    `protobuf:"varint,17,opt,name=tasks,proto3" json:"tasks,omitempty"`
+	Running   int32    `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`
+	Planned   []string `protobuf:"bytes,19,rep,name=planned,proto3" json:"planned,omitempty"`                      // the first actions of a dry run
+	LastRetry string   `protobuf:"bytes,20,opt,name=last_retry,json=lastRetry,proto3" json:"last_retry,omitempty"` // the error behind the latest retry
+	Held      bool     `protobuf:"varint,21,opt,name=held,proto3" json:"held,omitempty"`                           // see HeldOrder; responses show such a job as paused
+	// The job has a task ready, but no executor is running or asking for one. Only Get sets it.
+	NoExecutor    bool            `protobuf:"varint,22,opt,name=no_executor,json=noExecutor,proto3" json:"no_executor,omitempty"`
 	Snapshot      *SnapshotResult `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
-	ErrorKind     uint32          `protobuf:"varint,31,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"` // the dfs.Kind of the error that ended a job for a dataset snapshot
+	ErrorKind     uint32          `protobuf:"varint,31,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"` // the dfs.Kind of the job's first failure, or 0 if that is unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2072,6 +2098,13 @@ func (x *Job) GetLastRetry() string {
 func (x *Job) GetHeld() bool {
 	if x != nil {
 		return x.Held
+	}
+	return false
+}
+
+func (x *Job) GetNoExecutor() bool {
+	if x != nil {
+		return x.NoExecutor
 	}
 	return false
 }
@@ -2647,7 +2680,8 @@ type ReportTaskRequest struct {
 	Planned []string   `protobuf:"bytes,13,rep,name=planned,proto3" json:"planned,omitempty"` // the first actions of a dry run
 	// The fraction of the job's rate limits that the executor is applying, in millionths.
 	Quota         uint32          `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`
-	Snapshot      *SnapshotResult `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // with end
+	Snapshot      *SnapshotResult `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                     // with end
+	ErrorKind     uint32          `protobuf:"varint,16,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"` // the dfs.Kind of the first file's failure, or 0
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2785,6 +2819,13 @@ func (x *ReportTaskRequest) GetSnapshot() *SnapshotResult {
 		return x.Snapshot
 	}
 	return nil
+}
+
+func (x *ReportTaskRequest) GetErrorKind() uint32 {
+	if x != nil {
+		return x.ErrorKind
+	}
+	return 0
 }
 
 type ReportTaskResponse struct {
@@ -2949,7 +2990,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x03run\x18\x05 \x01(\bR\x03run\x12\x17\n" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRun\";\n" +
 	"\x10PoliciesResponse\x12'\n" +
-	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\xd4\x04\n" +
+	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\xdc\x05\n" +
 	"\aJobSpec\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\tR\x05paths\x12\x16\n" +
@@ -2972,8 +3013,15 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x12 \x01(\v2\x18.forebay.v1.SetAttributeR\n" +
 	"attributes\x12\x14\n" +
-	"\x05since\x18\x13 \x01(\x03R\x05since\x124\n" +
-	"\bsnapshot\x18\x1e \x01(\v2\x18.forebay.v1.SnapshotSpecR\bsnapshot\"T\n" +
+	"\x05since\x18\x13 \x01(\x03R\x05since\x12\x1d\n" +
+	"\n" +
+	"no_replace\x18\x14 \x01(\bR\tnoReplace\x129\n" +
+	"\n" +
+	"write_type\x18\x15 \x01(\x0e2\x15.forebay.v1.WriteTypeH\x00R\twriteType\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"block_size\x18\x16 \x01(\x03R\tblockSize\x124\n" +
+	"\bsnapshot\x18\x1e \x01(\v2\x18.forebay.v1.SnapshotSpecR\bsnapshotB\r\n" +
+	"\v_write_type\"T\n" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1b\n" +
@@ -2995,7 +3043,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\tR\x04last\x12\x16\n" +
-	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xdb\x05\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xfc\x05\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.forebay.v1.JobSpecR\x04spec\x12)\n" +
@@ -3019,7 +3067,9 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\aplanned\x18\x13 \x03(\tR\aplanned\x12\x1d\n" +
 	"\n" +
 	"last_retry\x18\x14 \x01(\tR\tlastRetry\x12\x12\n" +
-	"\x04held\x18\x15 \x01(\bR\x04held\x126\n" +
+	"\x04held\x18\x15 \x01(\bR\x04held\x12\x1f\n" +
+	"\vno_executor\x18\x16 \x01(\bR\n" +
+	"noExecutor\x126\n" +
 	"\bsnapshot\x18\x1e \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\x12\x1d\n" +
 	"\n" +
 	"error_kind\x18\x1f \x01(\rR\terrorKind\"\x96\x02\n" +
@@ -3069,7 +3119,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\v2\x0f.forebay.v1.JobR\x03job\x12\x19\n" +
 	"\blease_ns\x18\x03 \x01(\x03R\aleaseNs\x12.\n" +
 	"\bpolicies\x18\x04 \x03(\v2\x12.forebay.v1.PolicyR\bpolicies\x12\x14\n" +
-	"\x05quota\x18\x05 \x01(\rR\x05quota\"\xee\x03\n" +
+	"\x05quota\x18\x05 \x01(\rR\x05quota\"\x8d\x04\n" +
 	"\x11ReportTaskRequest\x12\x1a\n" +
 	"\bexecutor\x18\x01 \x01(\tR\bexecutor\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x12\n" +
@@ -3086,7 +3136,9 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x03end\x18\f \x01(\bR\x03end\x12\x18\n" +
 	"\aplanned\x18\r \x03(\tR\aplanned\x12\x14\n" +
 	"\x05quota\x18\x0e \x01(\rR\x05quota\x126\n" +
-	"\bsnapshot\x18\x0f \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\"D\n" +
+	"\bsnapshot\x18\x0f \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\x12\x1d\n" +
+	"\n" +
+	"error_kind\x18\x10 \x01(\rR\terrorKind\"D\n" +
 	"\x12ReportTaskResponse\x12\x18\n" +
 	"\arevoked\x18\x01 \x01(\bR\arevoked\x12\x14\n" +
 	"\x05quota\x18\x02 \x01(\rR\x05quota*k\n" +
@@ -3174,7 +3226,8 @@ var file_forebay_v1_jobs_proto_goTypes = []any{
 	(*SnapshotSource)(nil),              // 37: forebay.v1.SnapshotSource
 	(*Handover)(nil),                    // 38: forebay.v1.Handover
 	(*SetAttribute)(nil),                // 39: forebay.v1.SetAttribute
-	(*Error)(nil),                       // 40: forebay.v1.Error
+	(WriteType)(0),                      // 40: forebay.v1.WriteType
+	(*Error)(nil),                       // 41: forebay.v1.Error
 }
 var file_forebay_v1_jobs_proto_depIdxs = []int32{
 	35, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
@@ -3195,57 +3248,58 @@ var file_forebay_v1_jobs_proto_depIdxs = []int32{
 	16, // 15: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
 	17, // 16: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
 	39, // 17: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
-	7,  // 18: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
-	20, // 19: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
-	21, // 20: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
-	35, // 21: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
-	0,  // 22: forebay.v1.Job.state:type_name -> forebay.v1.JobState
-	22, // 23: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
-	23, // 24: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
-	8,  // 25: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
-	1,  // 26: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
-	23, // 27: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
-	20, // 28: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
-	35, // 29: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
-	35, // 30: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
-	24, // 31: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
-	35, // 32: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
-	35, // 33: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
-	3,  // 34: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
-	25, // 35: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
-	24, // 36: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
-	16, // 37: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
-	22, // 38: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
-	40, // 39: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
-	25, // 40: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
-	23, // 41: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
-	23, // 42: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
-	8,  // 43: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
-	26, // 44: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
-	27, // 45: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
-	29, // 46: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
-	30, // 47: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
-	31, // 48: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
-	33, // 49: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
-	18, // 50: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
-	14, // 51: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
-	9,  // 52: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
-	4,  // 53: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
-	24, // 54: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
-	28, // 55: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
-	24, // 56: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
-	24, // 57: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
-	32, // 58: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
-	34, // 59: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
-	19, // 60: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
-	15, // 61: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
-	10, // 62: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
-	5,  // 63: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
-	54, // [54:64] is the sub-list for method output_type
-	44, // [44:54] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	40, // 18: forebay.v1.JobSpec.write_type:type_name -> forebay.v1.WriteType
+	7,  // 19: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
+	20, // 20: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
+	21, // 21: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
+	35, // 22: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
+	0,  // 23: forebay.v1.Job.state:type_name -> forebay.v1.JobState
+	22, // 24: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
+	23, // 25: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
+	8,  // 26: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
+	1,  // 27: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
+	23, // 28: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
+	20, // 29: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
+	35, // 30: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
+	35, // 31: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
+	24, // 32: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
+	35, // 33: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
+	35, // 34: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
+	3,  // 35: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
+	25, // 36: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
+	24, // 37: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
+	16, // 38: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
+	22, // 39: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
+	41, // 40: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
+	25, // 41: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
+	23, // 42: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
+	23, // 43: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
+	8,  // 44: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
+	26, // 45: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
+	27, // 46: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
+	29, // 47: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
+	30, // 48: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
+	31, // 49: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
+	33, // 50: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
+	18, // 51: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
+	14, // 52: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
+	9,  // 53: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
+	4,  // 54: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
+	24, // 55: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
+	28, // 56: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
+	24, // 57: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
+	24, // 58: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
+	32, // 59: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
+	34, // 60: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
+	19, // 61: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
+	15, // 62: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
+	10, // 63: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
+	5,  // 64: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
+	55, // [55:65] is the sub-list for method output_type
+	45, // [45:55] is the sub-list for method input_type
+	45, // [45:45] is the sub-list for extension type_name
+	45, // [45:45] is the sub-list for extension extendee
+	0,  // [0:45] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_jobs_proto_init() }
@@ -3258,6 +3312,7 @@ func file_forebay_v1_jobs_proto_init() {
 	file_forebay_v1_metadata_proto_init()
 	file_forebay_v1_jobs_proto_msgTypes[3].OneofWrappers = []any{}
 	file_forebay_v1_jobs_proto_msgTypes[12].OneofWrappers = []any{}
+	file_forebay_v1_jobs_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

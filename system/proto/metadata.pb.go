@@ -6002,12 +6002,11 @@ func (x *MountUpdate) GetAcceptStore() bool {
 	return false
 }
 
-// Free drops the cached copies of persisted files.
+// Free drops the cached copies of a persisted file.
 type Free struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
-	Force         bool                   `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"` // include pinned files
+	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"` // even if the file is pinned
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6049,13 +6048,6 @@ func (x *Free) GetPath() string {
 	return ""
 }
 
-func (x *Free) GetRecursive() bool {
-	if x != nil {
-		return x.Recursive
-	}
-	return false
-}
-
 func (x *Free) GetForce() bool {
 	if x != nil {
 		return x.Force
@@ -6063,11 +6055,10 @@ func (x *Free) GetForce() bool {
 	return false
 }
 
-// Persist queues files that exist only in the cache for writing to the under store.
+// Persist queues a file that exists only in the cache for writing to the under store.
 type Persist struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Recursive     bool                   `protobuf:"varint,2,opt,name=recursive,proto3" json:"recursive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6107,13 +6098,6 @@ func (x *Persist) GetPath() string {
 		return x.Path
 	}
 	return ""
-}
-
-func (x *Persist) GetRecursive() bool {
-	if x != nil {
-		return x.Recursive
-	}
-	return false
 }
 
 // Load syncs a path and its children or descendants with the under stores. Result.files_listed is
@@ -7063,14 +7047,12 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x0e_sync_intervalB\f\n" +
 	"\n" +
 	"_read_onlyB\t\n" +
-	"\a_shared\"N\n" +
+	"\a_shared\"0\n" +
 	"\x04Free\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
-	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\";\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"\x1d\n" +
 	"\aPersist\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
-	"\trecursive\x18\x02 \x01(\bR\trecursive\"\xae\x01\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\"\xae\x01\n" +
 	"\x04Load\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x16\n" +

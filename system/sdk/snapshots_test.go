@@ -16,9 +16,10 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
@@ -126,7 +127,7 @@ func (f *fixture) expectTree(r treeReader, root string, want outcomes) {
 // expectCold empties the cache and reads a snapshot of d, which must not cost the masters a request
 // per file.
 func (d *dataset) expectCold(r treeReader, root string) {
-	_, err := d.root.Free(d.Context(), root, client.FreeOptions{Recursive: true, Force: true})
+	_, err := admin.For(d.root).RunJob(d.Context(), &proto.JobSpec{Kind: job.Free, Paths: []string{root}, Force: true})
 	d.ok(err)
 
 	began := time.Now()

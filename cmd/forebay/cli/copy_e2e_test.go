@@ -76,11 +76,11 @@ func testManyFilesInParallel(t *testing.T) {
 	for _, jobs := range []string{"1", "16"} {
 		back := filepath.Join(t.TempDir(), "back")
 		s.ok("fs", "put", "-r", "-j", jobs, dir, at+"/in"+jobs)
-		s.ok("fs", "cp", "-r", "-j", jobs, at+"/in"+jobs, at+"/cp"+jobs)
+		s.ok("fs", "cp", "-r", at+"/in"+jobs, at+"/cp"+jobs)
 		s.ok("fs", "get", "-r", "-j", jobs, at+"/cp"+jobs, back)
 		if got := contents(t, back); !maps.Equal(got, want) {
 			t.Errorf("-j %s: the tree differs after the round trip: %d entries, want %d", jobs, len(got), len(want))
 		}
-		s.play(at, "", []step{{line: "fs load -j " + jobs + " AT/cp" + jobs, has: "120 files loaded"}})
+		s.play(at, "", []step{{line: "fs load AT/cp" + jobs, has: "120 of 120 files done"}})
 	}
 }

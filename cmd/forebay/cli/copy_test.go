@@ -77,7 +77,7 @@ func testPutTrees(t *testing.T) {
 	if !strings.Contains(errs, "link to a directory") {
 		t.Errorf("no error mentions a link to a directory:\n%s", errs)
 	}
-	if got := s.array("fs", "count", at+"/bad"); got[0]["files"] != 5.0 || got[0]["directories"] != 5.0 {
+	if got := s.array("fs", "du", at+"/bad"); got[0]["files"] != 5.0 || got[0]["directories"] != 5.0 {
 		t.Errorf("the remaining files were copied as %v", got)
 	}
 }
@@ -191,6 +191,7 @@ func testCpTable(t *testing.T) {
 		{line: "fs cp AT/d AT/into", code: exitWrongState, errs: "-r"},
 		{line: "fs cp -r AT/d AT/into"}, {line: "fs cat AT/into/d/f", out: "first"},
 		{line: "fs ls -d AT/into/d/e", has: "drwxr-x---"},
+		{line: "fs cp -r AT/d AT/into", has: "1 unchanged"}, {line: "fs put -f - AT/into/d/f", in: "changed"},
 		{line: "fs cp -r AT/d AT/into", code: exitExists, errs: "AT/into/d/f"},
 		{line: "fs cp -rf AT/d AT/into"},
 		{line: "fs cp -r AT/d AT/d/e", code: exitUsage, errs: "itself"},

@@ -56,7 +56,7 @@ func testNamesTable(t *testing.T) {
 		{line: "fs rm AT/moved"}, // needs no -r, because the directory is now empty
 		{line: "fs rm -rf AT/moved AT/x"},
 		{line: "fs rm -r /", code: exitUsage, errs: "/"},
-		{line: "fs count AT", out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT\n", 4, 0, 0)},
+		{line: "fs du AT", has: countText(4, 0, "AT")},
 	})
 }
 
@@ -268,7 +268,7 @@ func testReadingTable(t *testing.T) {
 	}
 }
 
-// TestListingTable checks the text and JSON output of ls, du and count.
+// TestListingTable checks the text and JSON output of ls and du.
 func TestListingTable(t *testing.T) { testenv.Virtual(t, testListingTable) }
 
 func testListingTable(t *testing.T) {
@@ -283,12 +283,11 @@ func testListingTable(t *testing.T) {
 		{line: "fs ls -d AT/d", has: "  AT/d\n"},
 		{line: "fs ls --sync 0s AT/d", has: "AT/d/two"}, {line: "fs ls --sync never AT/d", has: "AT/d/two"},
 		{line: "fs ls --sync soon AT/d", code: exitUsage, errs: "soon"},
-		{line: "fs count AT/d AT/d/two",
-			out: fmt.Sprintf("%10d dirs %10d files %16d bytes  AT/d\n%10d dirs %10d files %16d bytes  AT/d/two\n",
-				2, 2, 2051, 0, 1, 2048)},
+		{line: "fs du AT/d AT/d/two", has: countText(2, 2, "AT/d") + "          2048 "},
+		{line: "fs du AT/d/two", has: countText(0, 1, "AT/d/two")},
 		{line: "fs du -H AT/d/two", has: "2.0KiB"},
 		{line: "fs du AT/none AT/d", code: exitNotFound, errs: "AT/none", has: "2051 "},
-		{line: "--json fs count AT/none", code: exitNotFound, errs: "AT/none", out: "[]\n"},
+		{line: "--json fs du AT/none", code: exitNotFound, errs: "AT/none", out: "[]\n"},
 	})
 
 	paths := func(args ...string) (out []string) {
@@ -332,13 +331,13 @@ func testMountTable(t *testing.T) {
 		{line: "fs mount -O secretvalue AT/n file://LOCAL", code: exitUsage, errs: "key=value"},
 		{line: "fs cat AT/m/f", out: "text"},
 		{line: "fs rm AT/m/f", code: exitPermission, errs: "AT/m/f"},
-		{line: "fs mv AT/m/f AT/f", code: exitWrongState, errs: "cp"},
+		{line: "fs mv AT/m/f AT/f", code: exitPermission, errs: "copy them instead"},
 		{line: "fs cp AT/m/f AT/f"}, {line: "fs cat AT/f", out: "text"},
-		{line: "fs load --metadata-only AT/m", out: "AT/m: 1 files listed\n"},
+		{line: "fs load --metadata-only AT/m", has: "1 of 1 files done"},
 		{line: "fs load AT/m/f AT/missing", code: exitNotFound, errs: "AT/missing",
-			has: "AT/m/f: 1 files loaded, 4B\n"},
-		{line: "fs free AT/m", code: exitWrongState, errs: "AT/m"},
-		{line: "fs free -r AT/m", has: "AT/m: "},
+			has: "1 of 1 files done"},
+		{line: "fs free AT/m", has: "1 of 1 files done"},
+		{line: "fs free -r AT/m", has: "free AT/m"},
 		{line: "fs persist AT/none", code: exitNotFound, errs: "AT/none"},
 		// AT/m is unmounted despite the error for AT/m/f.
 		{line: "fs unmount AT/m/f AT/m", code: exitNotFound, errs: "AT/m/f"},

@@ -26,12 +26,12 @@ func TestLargeTreeCommands(t *testing.T) {
 	s.ok("fs", "load", "--metadata-only", "/big")
 
 	s.play("/big", "", []step{
-		{line: "fs count AT", has: " 120000 files"},
+		{line: "fs du AT", has: " 120000 files"},
 		{line: "fs du AT", has: "? cached"},
 		{line: "fs chmod -R 700 AT", errs: "runs as job"},
 		{line: "fs ls AT/project-003/dataset-0009", has: "drwx------"},
 		{line: "fs rm -r --cache-only AT/project-000 AT/project-001 AT/project-002 AT/project-003"},
-		{line: "fs count --sync AT", has: " 120000 files"},
+		{line: "fs du --sync AT", has: " 120000 files"},
 	})
 }
 

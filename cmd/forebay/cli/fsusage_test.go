@@ -13,8 +13,9 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-func countLine(dirs, files, bytes int, path string) string {
-	return fmt.Sprintf("%10d dirs %10d files %16d bytes  %s\n", dirs, files, bytes, path)
+// countText returns the end of a line of du.
+func countText(dirs, files int, path string) string {
+	return fmt.Sprintf("%10d files %8d dirs  %s\n", files, dirs, path)
 }
 
 // TestQuotas checks both limits for each way of adding to a tree, and that a refused write changes
@@ -43,7 +44,7 @@ func testQuotas(t *testing.T) {
 		{line: "fs ln AT/big AT/q/big", code: exitWrongState, errs: "quota"},
 		{line: "--user eve fs rm --cache-only AT/q/old", code: exitPermission, errs: "quota"},
 		{line: "fs mv AT/big AT/q/big", code: exitNoSpace, errs: "quota"},
-		{line: "fs count --sync AT/q", out: countLine(1, 1, 4, "AT/q")},
+		{line: "fs du --sync AT/q", has: countText(1, 1, "AT/q")}, {line: "fs du --json AT/q", has: `"bytes":4,`},
 		{line: "fs cat AT/q/old", out: "1234"},
 		{line: "fs put -f - AT/q/old", in: "1234567890"},
 		{line: "fs mkdir -p AT/q/a/b/c", code: exitNoSpace, errs: "quota"}, // creates a and b
@@ -55,10 +56,13 @@ func testQuotas(t *testing.T) {
 
 	wantFile(t, dir+"/big", "123456789")
 	local(t, dir, map[string]string{"moved/foreign": "x"})
+
 	s.play("/m", dir, []step{
-		{line: "fs count --sync AT/moved", out: countLine(3, 2, 11, "AT/moved")},
+		{line: "fs du --sync AT/moved", has: countText(3, 2, "AT/moved")},
+		{line: "fs du --json AT/moved", has: `"bytes":11,`},
 		{line: "fs quota ls AT/moved", has: "(over quota)"},
 	})
+
 	if out := s.doctor(); !strings.Contains(out, "/m/moved is over its quota") {
 		t.Errorf("doctor: %s", out)
 	}
@@ -81,9 +85,9 @@ func testQuotaStopsJob(t *testing.T) {
 	s.ok("fs", "mount", "/m", dir)
 	s.play("/m", dir, []step{
 		{line: "fs quota set --bytes 10 AT/q"},
-		{line: "job submit copy AT/source AT/q/copy --watch", code: exitError, has: "quota"},
+		{line: "fs cp -r AT/source AT/q/copy", code: exitNoSpace, errs: "quota"},
 	})
-	if u := s.array("fs", "count", "--sync", "/m/q")[0]; u["bytes"].(float64) > 10 {
+	if u := s.array("fs", "du", "--sync", "/m/q")[0]; u["bytes"].(float64) > 10 {
 		t.Errorf("the directory is over its quota: %v", u)
 	}
 }

@@ -318,8 +318,7 @@ func testTreeCopyContinuesAfterErrors(t *testing.T) {
 	s.ok("fs", "mkdir", "/target")
 	s.ok("fs", "mkdir", "/target/t2")
 	s.ok("fs", "touch", "/target/t2/taken")
-	if _, errs := s.fails(exitWrongStateOrExists(t, s), "fs", "cp", "-r", "/t2",
-		"/target"); strings.Count(errs, "\n") != 1 {
+	if _, errs := s.fails(exitWrongState, "fs", "cp", "-r", "/t2", "/target"); !strings.Contains(errs, "t2/taken") {
 		t.Errorf("cp over a file: %q", errs)
 	}
 
@@ -340,16 +339,6 @@ func testTreeCopyContinuesAfterErrors(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(out, "t2", "zz", "c")); err != nil {
 		t.Error(err)
 	}
-}
-
-// exitWrongStateOrExists returns the exit code of a mkdir over an existing file.
-func exitWrongStateOrExists(t *testing.T, s *shell) int {
-	t.Helper()
-	code, _, _ := forebay(t, s.environ, "fs", "mkdir", "-p", "/target/t2/taken")
-	if code != exitExists && code != exitWrongState {
-		t.Errorf("mkdir over a file: code %d", code)
-	}
-	return code
 }
 
 // TestEachErrorOnce checks that a command prints each error once and exits with the code of the
@@ -396,7 +385,7 @@ func testJSONShapes(t *testing.T) {
 
 	array, object := func() any { return &[]map[string]any{} }, func() any { return &map[string]any{} }
 	for line, shape := range map[string]func() any{
-		"fs ls /d": array, "fs ls /d/f": array, "fs du /d /d": array, "fs count /d": array, "fs checksum /d/f": array,
+		"fs ls /d": array, "fs ls /d/f": array, "fs du /d /d": array, "fs checksum /d/f": array,
 		"fs getfattr /d":   array,
 		"fs location /d/f": array, "fs mounts": array, "fs stat /d": object, "fs free -r /d": object,
 		"fs persist -r /d": object,

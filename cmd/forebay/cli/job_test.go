@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/fscmd"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -20,28 +20,28 @@ func testJobs(t *testing.T) {
 	s.ok("fs", "put", "-r", src, dir+"/in")
 
 	s.play(dir, src, []step{
-		{line: "job submit load AT/in --watch", has: "done"},
-		{line: "job submit load AT/missing", code: exitNotFound, errs: "AT/missing"},
-		{line: "job submit load AT/in/none*", has: ""},
-		{line: "job submit copy AT/in AT/out --dry-run --watch", has: "to transfer"},
+		{line: "fs load AT/in", has: "done"},
+		{line: "fs load AT/missing --background", code: exitNotFound, errs: "AT/missing"},
+		{line: "fs load AT/in/none* --background", has: ""},
+		{line: "fs cp -rTf AT/in AT/out --dry-run", has: "to transfer"},
 		{line: "fs test -e AT/out", code: exitError},
-		{line: "job submit copy AT/in AT/out -w", has: "done"},
-		{line: "job submit copy AT/in AT/out -w", has: " 0B transferred"},
+		{line: "fs cp -rTf AT/in AT/out", has: "done"},
+		{line: "fs cp -rTf AT/in AT/out", has: " 0B transferred"},
 		{line: "fs mkdir AT/out/extra"},
-		{line: "job submit copy AT/in AT/out --delete --dry-run -w", has: "would remove AT/out/extra"},
-		{line: "job submit copy AT/in AT/out --delete --verify -w", has: "  removed from the target: 1"},
+		{line: "fs cp -rTf AT/in AT/out --delete --dry-run", has: "would remove AT/out/extra"},
+		{line: "fs cp -rTf AT/in AT/out --delete --verify", has: "  removed from the target: 1"},
 		{line: "fs test -e AT/out/extra", code: exitError},
-		{line: "job submit move AT/in AT/out2 --delete", code: exitUsage, errs: "--delete"},
-		{line: "job submit move AT/in AT/in/deeper", code: exitUsage, errs: "the target is inside the source"},
-		{line: "job submit move AT/in AT/no/where", code: exitNotFound, errs: "target's directory"},
-		{line: "job submit move AT/in AT/moved -w", has: "done"},
+		{line: "fs mv -Tf AT/in AT/out2 --delete --background", code: exitUsage, errs: "--delete"},
+		{line: "fs mv -Tf AT/in AT/in/deeper --background", code: exitUsage, errs: "the target is inside the source"},
+		{line: "fs mv -Tf AT/in AT/no/where --background", code: exitNotFound, errs: "target's directory"},
+		{line: "fs mv AT/in AT/moved --after 1", has: "done"},
 		{line: "fs test -e AT/in", code: exitError},
 		{line: "job submit dance AT/in", code: exitUsage, errs: "no such command"},
-		{line: "job submit load AT/moved/zzz* -w", code: exitError, has: "no file matches"},
+		{line: "fs load AT/moved/zzz*", code: exitNotFound, errs: "no file matches"},
 		{line: "job stat 99999", code: exitNotFound, errs: "no job 99999"},
-		{line: "job submit load AT/moved --after 99999", code: exitNotFound, errs: "no job 99999"},
-		{line: "job submit load AT/moved --priority 2", code: exitUsage, errs: "want -1 to 1"},
-		{line: "job submit load AT/moved --priority 1 --after 1 -w", has: "done"},
+		{line: "fs load AT/moved --after 99999 --background", code: exitNotFound, errs: "no job 99999"},
+		{line: "fs load AT/moved --priority 2 --background", code: exitUsage, errs: "want -1 to 1"},
+		{line: "fs load AT/moved --priority 1 --after 1", has: "done"},
 		{line: "job submit check AT/moved --data -w", has: " 0 paths differ"},
 		{line: "job submit check AT/none", code: exitNotFound, errs: "AT/none"},
 		{line: "job watch x", code: exitUsage, errs: "want a number"},
@@ -55,7 +55,7 @@ func testJobs(t *testing.T) {
 	s.ok("fs", "get", "-r", dir+"/out", back+"/out")
 	sameTree(t, src, back+"/out")
 
-	id := strings.TrimSpace(s.ok("job", "submit", "free", dir+"/out"))
+	id := strings.TrimSpace(s.ok("fs", "free", "--background", dir+"/out"))
 	if j := s.object("job", "watch", id); j["state"] != "done" || j["kind"] != "free" || j["failed"] != 0.0 {
 		t.Errorf("the job is %v", j)
 	}
@@ -84,20 +84,20 @@ func testSyncAndLists(t *testing.T) {
 	s.play(dir, src, []step{
 		{line: "fs put -r LOCAL AT/in"},
 		{line: "fs mkdir -p AT/out/extra"},
-		{line: "job submit sync AT/in AT/out -w", has: "removed from the target: 1"},
+		{line: "fs cp -rT --delete AT/in AT/out", has: "removed from the target: 1"},
 		{line: "fs cat AT/out/c", out: "2"},
-		{line: "job submit load --from-file LOCAL/list -w --json", has: `"done": 2`},
-		{line: "job submit load AT/in/c --from-file - -w --json", in: dir + "/out\n", has: `"done": 4`},
-		{line: "job submit load --from-file -", code: exitUsage, errs: "no path was given"},
-		{line: "job submit load --from-file -", in: "relative", code: exitUsage, errs: "relative"},
-		{line: "job submit load --from-file - -w", in: strings.Repeat(dir+"/out/c\n", 1000) + dir + "/out/a b",
+		{line: "fs load --from-file LOCAL/list --json", has: `"done": 2`},
+		{line: "fs load AT/in/c --from-file - --json", in: dir + "/out\n", has: `"done": 4`},
+		{line: "fs load --from-file - --background", code: exitUsage, errs: "no path was given"},
+		{line: "fs load --from-file - --background", in: "relative", code: exitUsage, errs: "relative"},
+		{line: "fs load --from-file -", in: strings.Repeat(dir+"/out/c\n", 1000) + dir + "/out/a b",
 			has: "out/a b\n  done"},
-		{line: "job submit load --from-file - -w", in: strings.Repeat("/none\n", 1000) + dir + "/out/a b",
+		{line: "fs load --from-file -", in: strings.Repeat("/none\n", 1000) + dir + "/out/a b",
 			code: exitNotFound, errs: "/none", has: "out/a b\n  done"},
-		{line: "job submit load --from-file -", in: strings.Repeat("/abcdefg\n", jobcmd.MaxListBytes/8),
+		{line: "fs load --from-file - --background", in: strings.Repeat("/abcdefg\n", fscmd.MaxListBytes/8),
 			code: exitUsage,
 			errs: "split it"},
-		{line: "job submit load --from-file LOCAL/none", code: exitNotFound, errs: "LOCAL/none"},
-		{line: "job submit load", code: exitUsage, errs: "at least 1"},
+		{line: "fs load --from-file LOCAL/none --background", code: exitNotFound, errs: "LOCAL/none"},
+		{line: "fs load --background", code: exitUsage, errs: "at least 1"},
 	})
 }

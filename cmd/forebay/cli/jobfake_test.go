@@ -147,30 +147,18 @@ func testWhatIsSubmitted(t *testing.T) {
 		line string
 		want *pb.JobSpec // nil if the command must be rejected
 	}{
-		{"load /a", &pb.JobSpec{Kind: "load", Paths: []string{"/a"}}},
-		{"load /a /b/* --replicas 2 --priority 1 --after 9",
-			&pb.JobSpec{Kind: "load", Paths: []string{"/a", "/b/*"}, Replicas: 2, Priority: 1, After: 9}},
-		{"load /a --max-rate 1.5MiB --max-requests 500",
-			&pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 500}},
 		{"check / --repair --data --max-rate 1KiB",
 			&pb.JobSpec{Kind: "check", Paths: []string{"/"}, Repair: true, Data: true, MaxRate: 1024}},
-		{line: "check"}, {line: "load /a --repair"}, {line: "check / --verify"},
-		{line: "load /a --max-rate fast"}, {line: "free /a --max-rate 1MiB"}, {line: "copy /a /b --max-requests many"},
-		{"load --metadata-only /a", &pb.JobSpec{Kind: "load", Paths: []string{"/a"}, MetadataOnly: true}},
-		{"free -f /a", &pb.JobSpec{Kind: "free", Paths: []string{"/a"}, Force: true}},
-		{"persist /a --priority -1", &pb.JobSpec{Kind: "persist", Paths: []string{"/a"}, Priority: -1}},
-		{"replicate /a --replicas 3", &pb.JobSpec{Kind: "replicate", Paths: []string{"/a"}, Replicas: 3}},
-		{"copy /a /b", &pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b"}},
-		{"copy /a /b --delete --verify --dry-run",
-			&pb.JobSpec{Kind: "copy", Paths: []string{"/a"}, Target: "/b", Delete: true, Verify: true, DryRun: true}},
-		{"move --verify /a /b", &pb.JobSpec{Kind: "move", Paths: []string{"/a"}, Target: "/b", Verify: true}},
+		{"check /a --max-rate 1.5MiB --max-requests 500",
+			&pb.JobSpec{Kind: "check", Paths: []string{"/a"}, MaxRate: 3 << 19, MaxRequests: 500}},
+		{"replicate /a /b/* --replicas 2 --priority 1 --after 9",
+			&pb.JobSpec{Kind: "replicate", Paths: []string{"/a", "/b/*"}, Replicas: 2, Priority: 1, After: 9}},
 		// The command does not validate paths; a real master would reject this one.
-		{"load -- -x", &pb.JobSpec{Kind: "load", Paths: []string{"-x"}}},
-		{line: "load"}, {line: "copy /a"}, {line: "copy /a /b /c"}, {line: "move /a /b --delete"},
-		{line: "free /a --replicas 2"},
-		{line: "persist /a --force"}, {line: "replicate /a --metadata-only"}, {line: "load /a --after x"},
-		{line: "load /a --replicas 99999999999"},
-		{line: "repair /a"}, {line: "policy /a"},
+		{"check -- -x", &pb.JobSpec{Kind: "check", Paths: []string{"-x"}}},
+		{line: "check"}, {line: "replicate /a --repair"}, {line: "check / --verify"},
+		{line: "check /a --max-rate fast"}, {line: "check /a --max-requests many"}, {line: "check /a --after x"},
+		{line: "replicate /a --metadata-only"}, {line: "replicate /a --replicas 99999999999"},
+		{line: "load /a"}, {line: "copy /a /b"}, {line: "repair /a"}, {line: "policy /a"},
 	} {
 		f.submitted = nil
 		code, out, errs := forebay(t, environ, append([]string{"job", "submit"}, strings.Fields(test.line)...)...)
@@ -200,7 +188,7 @@ func testRefusedJobs(t *testing.T) {
 	} {
 		f.err = dfs.Errorf(kind, "ask", "/a", "as if it were so")
 		for _, line := range []string{
-			"job submit load /a", "job submit load /a --watch", "job ls", "job stat 1", "job watch 1", "policy ls",
+			"job submit check /a", "job submit check /a -w", "job ls", "job stat 1", "job watch 1", "policy ls",
 			"policy rm a", "policy run",
 		} {
 			code, out, errs := forebay(t, environ, strings.Fields(line)...)

@@ -134,28 +134,28 @@ func testJobChains(t *testing.T) {
 
 	id := func(args ...string) string {
 		t.Helper()
-		return strings.TrimSpace(s.ok(append([]string{"job", "submit"}, args...)...))
+		return strings.TrimSpace(s.ok(append(append([]string{"fs"}, args...), "--background")...))
 	}
 	first := id("load", at+"/a", "--priority", "-1")
 	second := id("free", at+"/a", "--after", first)
 	s.play(at, "", []step{
 		{line: "job watch " + first + " " + second, has: "free AT/a"},
-		{line: "job submit load AT/a/none* -w", code: exitError, has: "no file matches"},
+		{line: "fs load AT/a/none*", code: exitNotFound, errs: "no file matches"},
 	})
 
 	failed := strconv.Itoa(int(s.array("job", "history")[0]["id"].(float64)))
 	s.play(at, "", []step{
-		{line: "job submit free AT/a --after " + failed, code: exitWrongState, errs: "failed or was canceled"},
+		{line: "fs free AT/a --background --after " + failed, code: exitWrongState, errs: "failed or was canceled"},
 		{line: "job watch " + first + " " + failed, code: exitError, has: "no file matches"},
 		{line: "job cancel " + first, code: exitWrongState, errs: "has ended"},
 		{line: "job cancel 0", code: exitNotFound, errs: "no job 0"},
 		{line: "job cancel -- -1", code: exitUsage, errs: "want a number"},
-		{line: "job submit load AT/a --after -1", code: exitUsage, errs: "after"},
-		{line: "job submit load AT/a --priority high", code: exitUsage, errs: "priority"},
-		{line: "job submit load", code: exitUsage, errs: "arg"},
-		{line: "job submit copy AT/a", code: exitUsage, errs: "arg"},
-		{line: "job submit copy AT/a AT/a", code: exitUsage, errs: "choose"},
-		{line: "job submit free AT/a --dry-run", code: exitUsage, errs: "dry-run"},
-		{line: "--user eve job submit load AT/a --after " + first, code: exitPermission, errs: "belongs to root"},
+		{line: "fs load AT/a --after -1 --background", code: exitUsage, errs: "after"},
+		{line: "fs load AT/a --priority high --background", code: exitUsage, errs: "priority"},
+		{line: "fs load --background", code: exitUsage, errs: "arg"},
+		{line: "fs cp -rTf AT/a --background", code: exitUsage, errs: "arg"},
+		{line: "fs cp -rTf AT/a AT/a --background", code: exitUsage, errs: "itself"},
+		{line: "fs free AT/a --dry-run --background", code: exitUsage, errs: "dry-run"},
+		{line: "--user eve fs load AT/a --background --after " + first, code: exitPermission, errs: "belongs to root"},
 	})
 }

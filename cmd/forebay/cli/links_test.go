@@ -90,18 +90,18 @@ func testLinksToDirectories(t *testing.T) {
 		{line: "fs mkdir -p AT/latest AT/latest/d"}, {line: "fs put - AT/latest/d/f", in: "one"},
 		{line: "fs cat AT/latest/d/f", out: "one"},
 		{line: "fs ls AT/latest", has: dir + "/v1/d\n"}, {line: "fs ls -R AT/latest", has: dir + "/v1/d/f\n"},
-		{line: "fs count --json AT/latest", has: `"bytes":3`},
+		{line: "fs du --json AT/latest", has: `"bytes":3`},
 		{line: "fs load AT/latest"}, {line: "fs persist --status AT/latest/d"},
 		{line: "fs pin AT/latest"}, {line: "fs stat --json AT/v1/d/f", has: `"pinned": true`},
 		{line: "fs get -r AT/latest/ LOCAL/out"}, {line: "fs put -r LOCAL/out AT/latest"},
 		{line: "fs cat AT/v1/out/d/f", out: "one"},
-		{line: "fs cp -r AT/v1 AT/latest/d", code: exitUsage, errs: "into itself"},
+		{line: "fs cp -r AT/v1 AT/latest/d", code: exitUsage, errs: "inside the source"},
 		{line: "fs cp -r AT/latest/d AT/v2"},
 
 		// A link in an existing tree does not redirect a copy.
 		{line: "fs mkdir AT/out"}, {line: "fs ln -s ../v2 AT/out/d"},
 		{line: "fs put -r LOCAL/out AT", code: exitExists, errs: "out/d"},
-		{line: "fs cp -r AT/v1/out AT", code: exitExists, errs: "out/d"},
+		{line: "fs cp -r AT/v1/out AT", code: exitWrongState, errs: "out/d"},
 
 		{line: "fs ln -s v2 AT/next"}, {line: "fs mv -f AT/next AT/latest"},
 		{line: "fs mv AT/latest/d/f AT/latest"}, {line: "fs rm -r AT/latest/"}, {line: "fs cat AT/v2/f", out: "one"},
@@ -119,8 +119,10 @@ func testLinksDestroyNothing(t *testing.T) {
 		{line: "fs cp -f AT/b/d/f AT/a/d/f", code: exitUsage, errs: "would replace"},
 		{line: "fs cp -r -f AT/b/d AT/a", code: exitUsage, errs: "would replace"},
 		{line: "fs mv -f AT/b/d/f AT/c/d/f", code: exitUsage, errs: "would replace"},
-		{line: "job submit move AT/b AT/a --watch", code: exitError, has: "would replace"},
-		{line: "job submit move AT/a AT/c --watch", code: exitError, has: "/d"},
+		{line: "fs mv -Tf --background AT/b AT/a", out: "3\n"},
+		{line: "job watch 3", code: exitError, has: "would replace"},
+		{line: "fs mv -Tf --background AT/a AT/c", out: "4\n"},
+		{line: "job watch 4", code: exitError, has: "/d"},
 		{line: "fs cat AT/a/d/f", out: "data"},
 	})
 }
@@ -215,7 +217,6 @@ func testSpecialFilesAreNotCopied(t *testing.T) {
 		{line: "fs ls AT/d", has: "prw"},
 		{line: "fs cp -r AT/d AT/e", code: exitUnsupported, errs: "special file"},
 		{line: "fs get -r AT/d LOCAL/out", code: exitUnsupported, errs: "special file"},
-		{line: "job submit copy AT/d AT/f --watch", code: exitError, has: "special file"},
 		{line: "fs stat AT/f/pipe", code: exitNotFound, errs: "pipe"},
 	})
 }

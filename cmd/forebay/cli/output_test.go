@@ -112,7 +112,6 @@ func TestPrintAffected(t *testing.T) {
 		want string
 	}{
 		{fscmd.Affected{Path: "/a\n", Files: 3}, "table", `/a\n: 3 files freed` + "\n"},
-		{fscmd.Affected{Path: "/a", Files: 1, Bytes: 1536}, "table", "/a: 1 files freed, 1.5KiB\n"},
 		{fscmd.Affected{Path: "/a"}, "json", "{\n  \"path\": \"/a\",\n  \"files\": 0\n}\n"},
 	} {
 		var out strings.Builder

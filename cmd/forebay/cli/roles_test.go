@@ -212,7 +212,7 @@ func testRolesStopAndComeBack(t *testing.T) {
 		id := fmt.Sprint(2*life + 1) // Each life has two jobs.
 		s.play("", "",
 			[]step{
-				{line: "job submit copy /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"},
+				{line: "fs cp --background /kept /copy" + id, out: id + "\n"}, {line: "fs cat /kept", has: "alone"},
 				{line: "job stat " + id, has: "queued"},
 			})
 

@@ -199,7 +199,7 @@ func testReading(t *testing.T) {
 
 	s.prints([]string{"length", "3145728", "blockSize"}, "fs", "stat", "/t/sub/b.bin")
 	s.prints([]string{"3145740", "/t"}, "fs", "du", "/t")
-	s.prints([]string{"3 dirs", "4 files", "3145740 bytes"}, "fs", "count", "/t")
+	s.prints([]string{"3 dirs", "4 files", "3145740 "}, "fs", "du", "/t")
 	var blocks []struct{ Workers []dfs.WorkerID }
 	if err := json.Unmarshal([]byte(s.ok("--json", "fs", "location", "/t/sub/b.bin")), &blocks); err != nil ||
 		len(blocks) != 1 || len(blocks[0].Workers) == 0 {
@@ -265,7 +265,7 @@ func testCacheAndMounts(t *testing.T) {
 	dir := localTree(t)
 	s.ok("fs", "mount", "--read-only", "/m", "file://"+dir)
 	s.prints([]string{"/m", "file://" + dir, "true"}, "fs", "mounts")
-	s.prints([]string{"/m: ", "4 files loaded"}, "fs", "load", "-j", "2", "/m")
+	s.prints([]string{"load /m", "4 of 4 files done"}, "fs", "load", "/m")
 
 	// Workers report cached blocks in their next heartbeat.
 	s.waits(" PERSISTED 100%", "fs", "ls", "/m/sub/b.bin")

@@ -91,7 +91,7 @@ func testStoreSymlinks(t *testing.T) {
 		{line: "fs cat AT/job/absolute", code: exitNotFound, errs: "not found"},
 		{line: "fs put - AT/job/current/added", in: "x"}, {line: "fs cat AT/releases/v1/added", out: "x"},
 		{line: "fs chmod -R 700 AT/job"},
-		{line: "job submit copy AT/job AT/copy --delete --verify --watch", has: "0 failed"},
+		{line: "fs cp -rTf AT/job AT/copy --delete --verify", has: "0 failed"},
 		{line: "job submit check AT --watch", has: "0 paths differ"},
 		{line: "fs ln -s releases/v1 AT/made"},
 		{line: "fs mv AT/made AT/renamed"},
@@ -183,13 +183,12 @@ func testRecursiveRemovalSparesUnseenEntries(t *testing.T) {
 	check(t, syscall.Mkfifo(dir+"/odd/pipe", 0o644))
 
 	s.play(at, dir, []step{
-		{line: "fs rm -r AT/t", code: 8, errs: "t/sub/theirs"},
-		{line: "fs rm -r -f AT/odd", code: 8, errs: "odd/pipe"},
-		{line: "fs ls AT/odd", code: 11, has: "AT/odd/d", errs: "AT/odd/pipe"},
+		{line: "fs rm -r AT/t", code: 8, errs: "t/sub"},
+		{line: "fs rm -r -f AT/odd", code: 11, errs: "odd/pipe"},
+		{line: "fs ls AT/odd", code: 11, errs: "AT/odd/pipe"},
 	})
 
-	wantFile(t, dir+"/t/a", "a")
-	wantFile(t, dir+"/odd/d", "d")
+	wantFile(t, dir+"/t/sub/theirs", "theirs")
 	s.play(at, dir, []step{{line: "fs rm -r AT/unlisted"}, {line: "fs rm -r -f AT/t"}})
 	if left, _ := os.ReadDir(dir); len(left) != 1 {
 		t.Errorf("left in the store: %v", left)
@@ -339,7 +338,7 @@ func testAwkwardKeys(t *testing.T) {
 	for line, want := range map[string]int{
 		"fs ls -R /b": 11, "fs load /b": 11, "fs load --metadata-only /b": 11, "fs du /b": 11,
 		"fs get -r /b " + t.TempDir(): 11,
-		"job submit load /b --watch":  1, "job submit check /b --watch": 1, "fs migrate --verify /b " + target: 1,
+		"job submit check /b --watch": 1, "fs migrate --verify /b " + target: 1,
 	} {
 		out, errs := s.fails(want, strings.Fields(line)...)
 		wantNamed(t, line, out+errs, unmappable)
@@ -592,7 +591,7 @@ func testCopiesDropSetID(t *testing.T) {
 		{line: "fs cp AT/f AT/by-cp"},
 	})
 
-	forebay(t, s.environ, "job", "submit", "copy", at+"/f", at+"/by-job", "--watch")
+	forebay(t, s.environ, "fs", "cp", "--verify", at+"/f", at+"/by-job")
 	for _, name := range []string{"by-cp", "by-job"} {
 		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || info.Mode() != 0o755 {
 			t.Errorf("%s in the store: %v, %v; want mode 0755", name, info, err)

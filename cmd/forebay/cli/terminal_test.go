@@ -77,7 +77,7 @@ func testProgressOnATerminal(t *testing.T) {
 		line string
 		bar  string // the bar's label, or "" for no bar
 	}{
-		{"fs put -r LOCAL AT/0", "put"}, {"fs get -r AT/0 LOCAL/out1", "get"}, {"fs cp -r AT/0 AT/2", "cp"},
+		{"fs put -r LOCAL AT/0", "put"}, {"fs get -r AT/0 LOCAL/out1", "get"}, {"fs cp -r AT/0 AT/2", "copy"},
 		{"fs load AT/0", "load"},
 		{"-q fs put -r LOCAL/a AT/4", ""}, {"--quiet fs load AT/0", ""}, {"--json fs load AT/0", ""},
 		{"fs ls AT/0", ""},

@@ -50,7 +50,7 @@ func (s *Scenario) validatePolicies() (err error) {
 	return err
 }
 
-// Job is a job as given to `forebay job submit`. At is measured from the start of the run; a job is
+// Job is a job as the command line submits it. At is measured from the start of the run; a job is
 // never submitted before the warm-up ends.
 type Job struct {
 	At       time.Duration `yaml:"at,omitempty"`

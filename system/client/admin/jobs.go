@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"iter"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -31,6 +34,34 @@ func (c *Client) Job(ctx context.Context, id uint64) (*pb.Job, error) {
 	) (*pb.Job, error) {
 		return jobs.Get(ctx, &pb.GetJobRequest{Identity: c.view.ReadCaller.Identity, Id: id})
 	})
+}
+
+// RunJob submits a job and waits for it. If the job does not succeed, RunJob returns it together
+// with its JobError. The job continues if ctx ends, and waits for as long as there is no executor.
+func (c *Client) RunJob(ctx context.Context, spec *pb.JobSpec) (*pb.Job, error) {
+	const firstPause, maxPause = 5 * time.Millisecond, 300 * time.Millisecond
+	j, err := c.SubmitJob(ctx, spec)
+	for pause := firstPause; err == nil && j.Finished == 0; pause = min(pause+pause/4, maxPause) {
+		if err := c.view.Conn.Host.Sleep(ctx, pause); err != nil {
+			return nil, dfs.Errorf(dfs.KindOf(err), spec.Kind, spec.Paths[0],
+				"job %d is still running; its last error was: %s", j.Id, cmp.Or(j.LastRetry, "none"))
+		}
+		j, err = c.Job(ctx, j.Id)
+	}
+
+	if err != nil {
+		return nil, err
+	}
+	return j, JobError(j)
+}
+
+// JobError returns nil if a finished job has succeeded, and otherwise an error with the kind of its
+// first failure.
+func JobError(j *pb.Job) error {
+	if j.State == pb.JobState_JOB_DONE {
+		return nil
+	}
+	return dfs.Errorf(dfs.Kind(j.ErrorKind), fmt.Sprintf("job %d", j.Id), "", "%s", cmp.Or(j.Reason, JobState(j)))
 }
 
 // Jobs yields the caller's ended or active jobs, newest first. An error ends the sequence.

@@ -50,7 +50,7 @@ func (o SnapshotOptions) Job(kind string, dir dfs.Path, name string) *pb.JobSpec
 func (c *Client) CreateSnapshot(
 	ctx context.Context, dir dfs.Path, name string, o SnapshotOptions,
 ) (*SnapshotInfo, error) {
-	j, err := c.runSnapshotJob(ctx, o.Job(job.CreateSnapshot, dir, name))
+	j, err := c.RunJob(ctx, o.Job(job.CreateSnapshot, dir, name))
 	return DescribeSnapshotJob(j), err
 }
 
@@ -59,46 +59,21 @@ func (c *Client) CreateSnapshot(
 func (c *Client) ImportSnapshot(
 	ctx context.Context, dir dfs.Path, name string, o SnapshotOptions,
 ) (*SnapshotInfo, error) {
-	j, err := c.runSnapshotJob(ctx, o.Job(job.ImportSnapshot, dir, name))
+	j, err := c.RunJob(ctx, o.Job(job.ImportSnapshot, dir, name))
 	return DescribeSnapshotJob(j), err
 }
 
 // RemoveSnapshot removes a dataset snapshot, which takes at least snapshot.Lease. The warnings say
 // what remains in its repository.
 func (c *Client) RemoveSnapshot(ctx context.Context, dir dfs.Path, name string) (warnings []string, err error) {
-	j, err := c.runSnapshotJob(ctx, SnapshotOptions{}.Job(job.RemoveSnapshot, dir, name))
+	j, err := c.RunJob(ctx, SnapshotOptions{}.Job(job.RemoveSnapshot, dir, name))
 	return j.GetProblems(), err
 }
 
 // PruneSnapshots removes the chunks and copies that no snapshot uses from the repository in dir.
 func (c *Client) PruneSnapshots(ctx context.Context, dir dfs.Path) (removed int64, err error) {
-	j, err := c.runSnapshotJob(ctx, SnapshotOptions{}.Job(job.PruneSnapshots, dir, ""))
+	j, err := c.RunJob(ctx, SnapshotOptions{}.Job(job.PruneSnapshots, dir, ""))
 	return j.GetCounts().GetRemoved(), err
-}
-
-func (c *Client) runSnapshotJob(ctx context.Context, spec *pb.JobSpec) (*pb.Job, error) {
-	const firstPause, maxPause = 5 * time.Millisecond, 300 * time.Millisecond
-	j, err := c.SubmitJob(ctx, spec)
-	for pause := firstPause; err == nil && j.Finished == 0; pause = min(pause+pause/4, maxPause) {
-		if err := c.view.Conn.Host.Sleep(ctx, pause); err != nil {
-			return nil, dfs.Errorf(dfs.KindOf(err), spec.Kind, spec.Paths[0],
-				"job %d is still running; its last error was: %s", j.Id, cmp.Or(j.LastRetry, "none"))
-		}
-		j, err = c.Job(ctx, j.Id)
-	}
-
-	if err != nil {
-		return nil, err
-	}
-	return j, SnapshotJobError(j)
-}
-
-// SnapshotJobError returns the error with which a job for a dataset snapshot has ended, if any.
-func SnapshotJobError(j *pb.Job) error {
-	if j.State == pb.JobState_JOB_DONE {
-		return nil
-	}
-	return dfs.Errorf(dfs.Kind(j.ErrorKind), fmt.Sprintf("job %d", j.Id), "", "%s", cmp.Or(j.Reason, JobState(j)))
 }
 
 func (c *Client) listSnapshots(ctx context.Context, op *pb.ListSnapshots) (*pb.Result, error) {

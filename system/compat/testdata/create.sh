@@ -16,7 +16,7 @@ files fs ls -R /s3/data /s3/imported /s3/late /scratch
 status fs stat /s3/data/small /s3/data/large /scratch/cached
 acl fs getfacl /s3/data
 xattrs fs getfattr /s3/data/small
-totals fs count /s3/data
+totals fs du /s3/data
 mounts fs mounts
 quotas fs quota ls
 shares fs share ls
@@ -59,7 +59,7 @@ start_store
 start_cluster
 
 forebay fs mount /s3 s3://bucket --sync never "${store_options[@]}"
-forebay job watch "$(forebay job submit load --metadata-only /s3)"
+forebay job watch "$(forebay fs load --metadata-only /s3 --background)"
 forebay fs mkdir /s3/data /s3/archive /scratch
 
 content 5000 | forebay fs put -w THROUGH - /s3/data/small

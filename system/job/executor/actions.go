@@ -125,6 +125,9 @@ func (t *attempt) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (o
 
 // free drops a file's cached copies, if the master allows it.
 func free(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
+	if s.Pinned && !t.job.Spec.Force {
+		return outcome{unchanged: true}, nil
+	}
 	n, err := t.c.Free(ctx, string(s.Path), client.FreeOptions{Force: t.job.Spec.Force})
 	return outcome{unchanged: n == 0}, err
 }
@@ -138,27 +141,29 @@ func persist(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	if err := t.limiter.take(ctx, s.Length, requestsFor(s.Length)+1); err != nil {
 		return outcome{}, err
 	}
-	_, err := t.c.Persist(ctx, string(s.Path), false)
+	_, err := t.c.Persist(ctx, string(s.Path))
 	return outcome{later: true}, err
 }
 
-// The polling interval and the timeout of awaitPersisted.
+// The polling intervals and the timeout of awaitPersisted.
 const (
-	persistPoll    = 500 * time.Millisecond
-	persistTimeout = time.Minute
+	firstPersistPoll = 20 * time.Millisecond
+	maxPersistPoll   = 500 * time.Millisecond
+	persistTimeout   = time.Minute
 )
 
 // awaitPersisted waits until the task's pending files are persisted. Files that take longer than
 // persistTimeout fail this attempt.
 func (t *attempt) awaitPersisted(ctx context.Context) error {
 	until := t.h.Now().Add(persistTimeout)
-	for waiting := t.pending; ; {
+	waiting := t.pending
+	for pause := firstPersistPoll; ; pause = min(pause+pause/4, maxPersistPoll) {
 		late := !t.h.Now().Before(until)
 		waiting = t.stillWaiting(ctx, waiting, late)
 		if len(waiting) == 0 || late {
 			return ctx.Err()
 		}
-		if err := t.h.Sleep(ctx, persistPoll); err != nil {
+		if err := t.h.Sleep(ctx, pause); err != nil {
 			return err
 		}
 	}

@@ -93,7 +93,7 @@ func (t *attempt) copyAside(ctx context.Context, dir counterpart, s *dfs.FileSta
 		return target, outcome{}, w.CloseWithError(err)
 	}
 
-	done, err := t.fillCopy(ctx, dir, s, w)
+	done, err := t.fillCopy(ctx, dir, s, w, t.copyThrough)
 	return target, done, err
 }
 

@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -44,6 +45,7 @@ type attempt struct {
 	mu        sync.Mutex
 	counts    proto.JobCounts
 	retry     bool
+	failure   dfs.Kind // of the first file that failed
 	problems  []string
 	planned   []string // actions of a dry run
 	full      error    // the error, once the job's destination has run out of space
@@ -102,6 +104,7 @@ func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
 	r.Problems = t.problems
 	r.Planned = t.planned
 	r.Retry = t.retry
+	r.ErrorKind = uint32(t.failure)
 	return r
 }
 
@@ -155,9 +158,9 @@ func (t *attempt) work(ctx context.Context) error {
 	return err
 }
 
-// A load job processes smallFactor times as many files concurrently if they are small. The extra
-// concurrency is safe because the client batches its requests, and workers limit their own requests
-// to the under store.
+// A job processes smallFactor times as many files concurrently if it transfers no data, or loads
+// small files. The extra concurrency is safe because the client batches its requests, and masters
+// and workers limit their own requests to the under store.
 const (
 	smallBytes  = 256 << 10 // files count as small if their average size is below this
 	smallFactor = 8
@@ -165,7 +168,8 @@ const (
 
 // concurrency returns the number of files to process at a time.
 func (t *attempt) concurrency() int {
-	if t.job.Spec.Kind == job.Load && t.task.Bytes < t.task.Files*smallBytes {
+	small := t.task.Bytes < t.task.Files*smallBytes
+	if kind := t.job.Spec.Kind; kind == job.Free || (kind == job.Load && small) {
 		return t.files * smallFactor
 	}
 	return t.files
@@ -173,7 +177,7 @@ func (t *attempt) concurrency() int {
 
 // statOptions returns the options for reading the status of the task's files.
 func (t *attempt) statOptions() []client.StatOption {
-	if kind := t.job.Spec.Kind; kind == job.Consistency || kind == job.Remove {
+	if kind := t.job.Spec.Kind; kind == job.Consistency || kind == job.Remove || needsOnlyKnownFiles(kind) {
 		return []client.StatOption{noSync()} // See syncsWhileListing.
 	}
 	if slices.ContainsFunc(t.policies, job.NeedsAccessTime) {
@@ -188,7 +192,7 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 	if len(t.task.Paths) == 0 {
 		w := &walk{
 			ctx: ctx, c: t.c, root: t.job.Roots[t.task.Range.Root], last: dfs.Path(t.task.Range.Last), visit: visit,
-			opts: t.statOptions(), skip: t.unchangedSince(ctx),
+			opts: t.statOptions(), skip: t.skipper(ctx),
 		}
 		if k := t.job.Spec.Kind; k == job.Load || k == job.Replicate {
 			// Fetch block locations with the listing, so that workers need not be queried about
@@ -291,6 +295,7 @@ func (t *attempt) record(s *dfs.FileStatus, done outcome, err error) {
 	switch {
 	case err != nil:
 		t.counts.Failed++
+		t.failure = cmp.Or(t.failure, dfs.KindOf(err))
 		t.retry = t.retry || !isPermanent(err)
 		if dfs.IsKind(err, dfs.NoSpace) || dfs.IsKind(err, dfs.QuotaExceeded) {
 			t.full = err

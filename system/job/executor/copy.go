@@ -88,8 +88,15 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	}
 
 	if there {
-		if same, err := t.isCopy(ctx, name, s, have, look); (same && !force) || err != nil {
+		same, err := t.isCopy(ctx, name, s, have, look)
+		if (same && !force) || err != nil {
 			return outcome{unchanged: true}, err
+		}
+
+		if t.job.Spec.NoReplace && !same {
+			if err := t.checkInterruptedCopy(ctx, s, have); err != nil {
+				return outcome{}, err
+			}
 		}
 		if err := checkNotArchived("copy to", have); err != nil {
 			return outcome{}, err
@@ -114,7 +121,22 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	case there && have.Symlink() != "":
 		return t.copyOverLink(ctx, dir, name, s, have)
 	}
-	return t.copyContent(ctx, dir, s, target)
+	return t.copyContent(ctx, dir, s, target, there)
+}
+
+// checkInterruptedCopy returns AlreadyExists unless have looks like a copy of s that an earlier
+// attempt has written but not marked. Replacing such a file loses nothing.
+func (t *attempt) checkInterruptedCopy(ctx context.Context, s, have *dfs.FileStatus) error {
+	if !have.Completed { // The write ends when its client closes the file, or loses its session.
+		return dfs.Errorf(dfs.Incomplete, "copy to", string(have.Path), "it is still being written")
+	}
+
+	if s.Type == dfs.TypeFile && have.Type == dfs.TypeFile && have.ModTime.Equal(s.ModTime) {
+		if same, err := t.sameBytes(ctx, s, have.Path); same || err != nil {
+			return err
+		}
+	}
+	return dfs.Errorf(dfs.AlreadyExists, "copy to", string(have.Path), "use --force to replace it")
 }
 
 func errTargetIsFile(target dfs.Path) error {
@@ -177,7 +199,7 @@ func (t *attempt) copyOverLink(
 	}
 
 	part := link.Path.Parent().Join(fmt.Sprintf(".forebay-copy-%d", link.ID))
-	done, err := t.copyContent(ctx, dir, s, part)
+	done, err := t.copyContent(ctx, dir, s, part, true)
 	if err == nil {
 		err = t.c.Rename(ctx, string(part), string(link.Path), client.WithIfVersion(link.File()))
 	}
@@ -274,17 +296,62 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 	return t.copyOwner(ctx, s, new(*made))
 }
 
-// copyContent copies a file to the target's under store, bypassing the cache. The xattr that marks
-// the copy as complete is set last, so an interrupted copy is repeated. After an error, the old
-// target is unchanged.
+// copyContent copies a file to the target's under store, bypassing the cache unless the job has
+// another write type. The xattr that marks the copy as complete is set last, so an interrupted copy
+// is repeated. After an error, the old target is unchanged. there is set if that exists.
 func (t *attempt) copyContent(
-	ctx context.Context, dir counterpart, s *dfs.FileStatus, target dfs.Path,
+	ctx context.Context, dir counterpart, s *dfs.FileStatus, target dfs.Path, there bool,
 ) (outcome, error) {
-	w, err := t.createCopy(ctx, s, target, client.WithOverwrite())
+	var how []client.CreateOption
+	if there || !t.job.Spec.NoReplace {
+		how = append(how, client.WithOverwrite())
+	}
+
+	w, err := t.createCopy(ctx, s, target, how...)
 	if err != nil {
 		return outcome{}, err
 	}
-	return t.fillCopy(ctx, dir, s, w)
+
+	// An object store copies its own objects faster, but a rate limit could not apply to that.
+	if s.ObjectStore != "" && s.MountID == w.Status().MountID && t.limiter == nil {
+		done, err := t.fillCopy(ctx, dir, s, w, copyInStore)
+		if !dfs.IsKind(err, dfs.Stale) && !dfs.IsKind(err, dfs.NotFound) {
+			return done, err
+		}
+
+		// The under store no longer has this version, but the cache may.
+		w, err = t.createCopy(ctx, s, target, how...)
+		if err != nil {
+			return outcome{}, err
+		}
+	}
+	return t.fillCopy(ctx, dir, s, w, t.copyThrough)
+}
+
+// A transfer writes the content of s to w, and returns the number of bytes.
+type transfer func(ctx context.Context, s *dfs.FileStatus, w *client.Writer) (int64, error)
+
+// copyInStore is the transfer that leaves the work to the under store, if that can do it.
+func copyInStore(_ context.Context, s *dfs.FileStatus, w *client.Writer) (int64, error) {
+	if err := w.WriteSource(client.Source{File: s, Length: s.Length}); err != nil {
+		return 0, err
+	}
+	return s.Length, nil
+}
+
+// copyThrough is the transfer whose data passes through this process.
+func (t *attempt) copyThrough(ctx context.Context, s *dfs.FileStatus, w *client.Writer) (int64, error) {
+	f, err := t.c.OpenStatus(ctx, s, client.WithReadType(dfs.ReadNoCache))
+	if err != nil {
+		return 0, err
+	}
+	defer func() { _ = f.Close() }()
+
+	n, err := f.WriteTo(t.limiter.writer(ctx, w))
+	if err == nil && (n != s.Length || f.Status().File() != s.File()) {
+		err = dfs.Errorf(dfs.Stale, "copy", string(s.Path), "it changed while it was being copied")
+	}
+	return n, err
 }
 
 // createCopy creates the target file for copyContent.
@@ -308,10 +375,15 @@ func (t *attempt) createCopy(
 		how = append(how, client.WithProperties(properties))
 	}
 
+	writeType := dfs.WriteThrough
+	if chosen := t.job.Spec.WriteType; chosen != nil {
+		writeType = dfs.WriteType(*chosen)
+	}
+
 	w, err := t.c.Create(ctx, string(target),
 		append(how, client.WithMode(permissionsOf(s).commonMode()&^dfs.ModeSetID),
-			client.WithModTime(s.ModTime), client.WithWriteType(dfs.WriteThrough), client.WithBlockSize(s.BlockSize),
-			client.WithDurableReplicas(s.ReplicationDurable))...)
+			client.WithModTime(s.ModTime), client.WithWriteType(writeType),
+			client.WithBlockSize(cmp.Or(t.job.Spec.BlockSize, s.BlockSize)), client.WithDurableReplicas(s.ReplicationDurable))...)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return nil, t.errChanged(target.Parent())
 	}
@@ -319,17 +391,10 @@ func (t *attempt) createCopy(
 }
 
 // fillCopy writes the content and attributes of s to w, and closes w.
-func (t *attempt) fillCopy(ctx context.Context, dir counterpart, s *dfs.FileStatus, w *client.Writer) (outcome, error) {
-	f, err := t.c.OpenStatus(ctx, s, client.WithReadType(dfs.ReadNoCache))
-	if err != nil {
-		return outcome{}, w.CloseWithError(err)
-	}
-	defer func() { _ = f.Close() }()
-
-	n, err := f.WriteTo(t.limiter.writer(ctx, w))
-	if err == nil && (n != s.Length || f.Status().File() != s.File()) {
-		err = dfs.Errorf(dfs.Stale, "copy", string(s.Path), "it changed while it was being copied")
-	}
+func (t *attempt) fillCopy(
+	ctx context.Context, dir counterpart, s *dfs.FileStatus, w *client.Writer, write transfer,
+) (outcome, error) {
+	n, err := write(ctx, s, w)
 
 	made := new(*w.Status())
 	if err == nil {

@@ -158,20 +158,18 @@ func testActions(t *testing.T) {
 		spec      *proto.JobSpec
 		unchanged int64
 		cached    string
-		failed    int64
 	}{
-		{&proto.JobSpec{Kind: job.Replicate}, 5, "cached pinned volatile", 0}, // No file requires replicas.
-		{&proto.JobSpec{Kind: job.Load}, 4, "cached cold pinned volatile", 0},
-		{&proto.JobSpec{Kind: job.Load}, 5, "cached cold pinned volatile", 0},
-		{&proto.JobSpec{Kind: job.Free}, 1, "pinned volatile", 1},
-		{&proto.JobSpec{Kind: job.Persist}, 4, "pinned volatile", 0},
-		{&proto.JobSpec{Kind: job.Persist}, 5, "pinned volatile", 0},
-		{&proto.JobSpec{Kind: job.Free, Force: true}, 0, "", 0},
+		{&proto.JobSpec{Kind: job.Replicate}, 5, "cached pinned volatile"}, // No file requires replicas.
+		{&proto.JobSpec{Kind: job.Load}, 4, "cached cold pinned volatile"},
+		{&proto.JobSpec{Kind: job.Load}, 5, "cached cold pinned volatile"},
+		{&proto.JobSpec{Kind: job.Free}, 2, "pinned volatile"},
+		{&proto.JobSpec{Kind: job.Persist}, 4, "pinned volatile"},
+		{&proto.JobSpec{Kind: job.Persist}, 5, "pinned volatile"},
+		{&proto.JobSpec{Kind: job.Free, Force: true}, 0, ""},
 	} {
 		step.spec.Paths = []string{"/d"}
 		r := work(t, c, step.spec)
-		if r.Error != nil || r.Counts.Done != 5-step.failed || r.Counts.Failed != step.failed ||
-			r.Counts.Unchanged != step.unchanged {
+		if r.Error != nil || r.Counts.Done != 5 || r.Counts.Failed != 0 || r.Counts.Unchanged != step.unchanged {
 			t.Errorf("step %d, %s: %v", i, step.spec.Kind, r)
 		}
 		if i < 6 { // Wait for the workers' next report. The last step is checked below.

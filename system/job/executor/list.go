@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -63,8 +64,7 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 			break
 		}
 
-		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, prefetcher: next, skip: t.unchangedSince(ctx)}, kind,
-			after, add)
+		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, prefetcher: next, skip: t.skipper(ctx)}, kind, after, add)
 		if errors.Is(err, errEnough) {
 			break
 		}
@@ -88,8 +88,15 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 // listed. A policy run has synced the whole tree beforehand.
 func (t *attempt) syncsWhileListing() bool {
 	spec := t.job.Spec
+	if needsOnlyKnownFiles(spec.Kind) {
+		return false
+	}
 	return spec.Kind != job.Consistency && spec.Kind != job.Enforce && (spec.Kind != job.Remove || spec.Force)
 }
+
+// needsOnlyKnownFiles reports whether a kind of job works on cached data, which no file has that
+// only the under store knows.
+func needsOnlyKnownFiles(kind string) bool { return kind == job.Free || kind == job.Persist }
 
 // listRoot walks one of the job's roots, starting after the path after, and passes each entry to
 // add. It returns errEnough as soon as add returns true. It warns if the root matches nothing.
@@ -161,9 +168,10 @@ func (t *attempt) noteUnmappable(u dfs.Unmappable) {
 	for _, err := range u.Errors() {
 		t.warn(err.Error())
 	}
-	if !t.job.Spec.SkipUnmappable {
+	if u.Count > 0 && !t.job.Spec.SkipUnmappable {
 		t.mu.Lock()
 		t.counts.Failed += u.Count
+		t.failure = cmp.Or(t.failure, dfs.UnsupportedFeature)
 		t.mu.Unlock()
 	}
 }

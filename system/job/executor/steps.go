@@ -1,6 +1,7 @@
 package executor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -97,6 +98,7 @@ func (t *attempt) step(ctx context.Context, root *proto.JobRoot, at *proto.JobRa
 
 		for _, err := range step.Skipped {
 			t.warn(err.Error())
+			t.failure = cmp.Or(t.failure, dfs.KindOf(err))
 		}
 
 		t.mu.Lock()
@@ -112,6 +114,21 @@ func (t *attempt) step(ctx context.Context, root *proto.JobRoot, at *proto.JobRa
 		return nil
 	}
 	return err
+}
+
+// skipper returns the function with which the job's walks skip directories, or nil if they must
+// visit all files.
+func (t *attempt) skipper(ctx context.Context) func(dfs.Path) (bool, error) {
+	if !needsOnlyKnownFiles(t.job.Spec.Kind) {
+		return t.unchangedSince(ctx)
+	}
+
+	// Listing a directory for the first time would load it from the under store. The leader has no
+	// totals for the directories of a dataset snapshot.
+	return func(dir dfs.Path) (bool, error) {
+		u, err := admin.For(t.c).KnownUsage(ctx, dir)
+		return err == nil && u.Files == 0, nil
+	}
 }
 
 // unchangedSince returns the function with which a policy run skips directories, or nil if the task

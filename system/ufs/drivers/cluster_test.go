@@ -179,7 +179,7 @@ func (c cluster) testRing(t *testing.T, b *table, servers map[string]*server) {
 
 	hop := func(t *testing.T, s *server, uri, to string) {
 		c.forebay(t, s, "fs", "mount", to, uri)
-		c.forebay(t, nil, "job", "submit", "copy", from, to+"/tree", "--verify", "--watch")
+		c.forebay(t, nil, "fs", "cp", "-rT", from, to+"/tree", "--verify")
 		from = to + "/tree"
 		c.forebay(t, nil, "fs", "free", "-r", from)
 	}

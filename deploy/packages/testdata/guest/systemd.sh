@@ -15,7 +15,7 @@ servers() {
 
 	echo hello | forebay fs put - /greeting
 	holds $under/greeting hello
-	forebay job submit copy /greeting /copy --watch
+	forebay fs cp --verify /greeting /copy
 	echo "Authorization: Bearer $(forebay auth token create root)" |
 		prints hello curl -fsS -H @- 'http://127.0.0.1:20009/api/v1/files?path=/copy'
 	forebay admin doctor
@@ -71,7 +71,7 @@ readable_stores() {
 		holds /mnt/unit/in-$dir/unlisted/public/file data
 		prints 'Permission denied' ls /mnt/unit/in-$dir/private
 		prints /in-$dir/unlisted forebay fs ls -R /in-$dir
-		prints "cached  /in-$dir" forebay fs du /in-$dir
+		prints "dirs  /in-$dir" forebay fs du /in-$dir
 		forebay fs unmount /in-$dir
 	done
 }

@@ -114,7 +114,7 @@ func persist(ctx context.Context, u *user.User) error {
 		return nil
 	}
 
-	n, err := u.Client.Persist(ctx, string(p), u.Rand.IntN(2) == 0)
+	n, err := u.Client.Persist(ctx, string(p))
 	if err == nil && n > 1 {
 		u.Run.Violations.Report("acknowledged", "client %d: persist of the single file %s reported %d files", u.ID, p,
 			n)

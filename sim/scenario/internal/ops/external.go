@@ -114,7 +114,7 @@ func (c *collision) createAndModify(ctx context.Context) error {
 	case 2:
 		return c.Client.SetAttr(ctx, string(c.name), client.Attributes{Mode: &mode})
 	case 3:
-		_, err := c.Client.Persist(ctx, string(c.name), false)
+		_, err := c.Client.Persist(ctx, string(c.name))
 		return err
 	}
 	return nil

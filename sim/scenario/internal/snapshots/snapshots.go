@@ -244,7 +244,7 @@ func (t *trial) poll(ctx context.Context, s *slot) error {
 
 	s.EndCreation(s.protection)
 	t.checkObjects()
-	if err := admin.SnapshotJobError(j); err != nil {
+	if err := admin.JobError(j); err != nil {
 		if t.Run.MustSucceed() {
 			s.Report("its job failed in a run without faults: %v", err)
 		}

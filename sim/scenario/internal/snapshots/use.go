@@ -6,8 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // This file has the steps that use an existing snapshot.
@@ -102,7 +103,7 @@ func (t *trial) verify(ctx context.Context, s *slot) error {
 
 // free makes later reads depend on the store.
 func (t *trial) free(ctx context.Context, s *slot) error {
-	_, err := t.Client.Free(ctx, t.root(s), client.FreeOptions{Recursive: true, Force: true})
+	_, err := t.api.RunJob(ctx, &proto.JobSpec{Kind: job.Free, Paths: []string{t.root(s)}, Force: true})
 	return err
 }
 

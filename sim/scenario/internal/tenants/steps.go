@@ -171,7 +171,10 @@ func (t *trial) forget(who posix.User, p string) {
 }
 
 func (t *trial) persist(who posix.User, p string) {
-	_, err := t.as(who).Persist(t.ctx, t.mount+p, true)
+	if entry := t.tree[p]; entry != nil && entry.IsDir() {
+		p = pick(t, t.tree.Within(p)...)
+	}
+	_, err := t.as(who).Persist(t.ctx, t.mount+p)
 	t.succeeded(who, err, "persists %s", p)
 }
 

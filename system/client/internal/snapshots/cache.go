@@ -136,31 +136,23 @@ func (r *Resolver) Free(
 	ctx context.Context, view *session.View, top *dfs.FileStatus, free *pb.Free,
 ) (*pb.Result, error) {
 	const what = "free"
-	if top.IsDir() && !free.Recursive {
-		return nil, dfs.Errorf(dfs.IsDirectory, what, string(top.Path), "it is a directory: free it recursively")
+	if top.IsDir() {
+		return nil, dfs.Errorf(dfs.IsDirectory, what, string(top.Path), "it is a directory: submit a free job")
 	}
 
-	total := &pb.Result{}
-	for after := ""; ; {
-		reader, err := r.readerOf(ctx, view, top)
-		if err != nil {
-			return nil, err
-		}
-
-		in, next, err := collect(ctx, *reader, top, after)
-		if err != nil {
-			return nil, err
-		}
-
-		in.Chunks = nil // They are metadata, and the next step needs some of them.
-		op := &pb.Operation{Kind: &pb.Operation_FreeSnapshot{FreeSnapshot: &pb.FreeSnapshot{In: in, Force: free.Force}}}
-		result, err := view.Mutate(ctx, what, string(top.Path), op, session.Unary)
-		total.FilesAffected += result.GetFilesAffected()
-		if err != nil || next == "" {
-			return total, err
-		}
-		after = next
+	reader, err := r.readerOf(ctx, view, top)
+	if err != nil {
+		return nil, err
 	}
+
+	in, _, err := collect(ctx, *reader, top, "")
+	if err != nil {
+		return nil, err
+	}
+
+	in.Chunks = nil // They are metadata, which other files need too.
+	op := &pb.Operation{Kind: &pb.Operation_FreeSnapshot{FreeSnapshot: &pb.FreeSnapshot{In: in, Force: free.Force}}}
+	return view.Mutate(ctx, what, string(top.Path), op, session.Unary)
 }
 
 // readerOf returns a Reader of the snapshot that has the entry s.

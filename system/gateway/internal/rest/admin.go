@@ -150,7 +150,7 @@ func listJobs(ctx context.Context, c auth.Caller, in *listJobsInput) (*body[Page
 	return reply(page, nil)
 }
 
-// NewJob describes a job to submit. The fields are the flags of forebay job submit.
+// NewJob describes a job to submit. The fields are the flags of the commands that submit jobs.
 type NewJob struct {
 	Kind           string   `json:"kind" enum:"load,free,persist,replicate,copy,move,check,remove,setattr"`
 	Paths          []string `json:"paths" minItems:"1" maxItems:"1000" nullable:"false"`

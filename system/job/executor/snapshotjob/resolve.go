@@ -125,7 +125,7 @@ func (c *creation) persist(ctx context.Context, files []*item) error {
 		if err := c.Pace(ctx, s.Length, 1); err != nil {
 			return err
 		}
-		if _, err := c.Client.Persist(ctx, string(s.Path), false); !repository.IsMissing(err) {
+		if _, err := c.Client.Persist(ctx, string(s.Path)); !repository.IsMissing(err) {
 			return err
 		}
 		return nil

@@ -206,6 +206,10 @@ func (j *Service) leave(e host.Event) {
 	}
 }
 
+// NoExecutor reports whether no executor is running a task or waiting for one. That is also true
+// for a moment between two requests of an idle executor. The caller must run inside With.
+func (j *Service) NoExecutor() bool { return len(j.waiting) == 0 && j.scheduler.Stats().Running == 0 }
+
 // Stats returns the scheduler's statistics, or zeros if it has not been loaded.
 func (j *Service) Stats(ctx context.Context) (out job.Stats) {
 	if j.lock.Lock(ctx) == nil {

@@ -141,7 +141,7 @@ func (v *Validator) checkResolved(
 		return nil, err
 	}
 	if spec.Kind == job.Remove {
-		return roots, v.checkRemove(op, dfs.Path(roots[0].Path))
+		return roots, v.checkRemove(op, dfs.Path(roots[0].Path), owner)
 	}
 
 	roots = job.Distinct(roots)
@@ -166,8 +166,9 @@ func (v *Validator) checkResolved(
 	return roots, nil // Other errors may be temporary, and tasks are retried.
 }
 
-// checkRemove rejects the removal of a tree that contains a mount point or is read-only.
-func (v *Validator) checkRemove(op string, p dfs.Path) error {
+// checkRemove rejects the removal of a tree that contains a mount point or is read-only, or whose
+// root its owner may not remove. The job would find that out last, after it had emptied the tree.
+func (v *Validator) checkRemove(op string, p dfs.Path, owner *proto.Identity) error {
 	mounts := v.State.Mounts()
 	if p.IsRoot() || mounts.At(p) != nil || len(mounts.Below(p)) > 0 {
 		return dfs.Errorf(dfs.InvalidArgument, op, string(p),
@@ -175,6 +176,11 @@ func (v *Validator) checkRemove(op string, p dfs.Path) error {
 	}
 	if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
 		return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", mount.Path)
+	}
+
+	_, err := v.Evaluator.CheckRemove(*v.RequestFor(owner), p, &proto.Remove{Recursive: true})
+	if dfs.IsKind(err, dfs.PermissionDenied) { // Other obstacles may be gone when the job runs.
+		return err
 	}
 	return nil
 }
@@ -242,11 +248,11 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 	target, source := dfs.MustPath(spec.Target), dfs.MustPath(spec.Paths[0])
 	mounts := v.State.Mounts()
 	m, _ := mounts.Resolve(target)
-	if m == nil {
+	if m == nil && spec.GetWriteType() != proto.WriteType_WRITE_TYPE_MUST_CACHE {
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
 			"no under store is mounted there to hold the copies: mount one first")
 	}
-	if m.ReadOnly && !spec.DryRun {
+	if m != nil && m.ReadOnly && !spec.DryRun {
 		return dfs.Errorf(dfs.ReadOnly, op, spec.Target,
 			"the mount at %s is read-only: choose a target in another one", m.Path)
 	}

@@ -121,34 +121,3 @@ func (e *Epoch) walkFrom(
 	}
 	return nil
 }
-
-// WalkAs is Walk with permission checks: r must be able to list every directory, and must have the
-// given permissions on every file. The first denial ends the walk, so that a partial result is not
-// reported as success. A file with hard links is visited once per link, but always under the same
-// path: that of the link that holds its inode.
-func (e *Epoch) WalkAs(
-	ctx context.Context, r *namespace.Request, p dfs.Path, want uint32, op string,
-	visit func(dfs.Path, *inodestore.Inode) error,
-) error {
-	if _, _, err := e.Authorize(r, 0, op, p); err != nil {
-		return err
-	}
-
-	return e.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
-		if e.State.HasHardLinks() {
-			_ = e.State.View(func(r inodestore.Reader) error { n, at = e.State.Resolve(r, n, at); return nil })
-			if n == nil {
-				return nil // The link's file is gone.
-			}
-		}
-
-		need := want
-		if n.IsDir() {
-			need = namespace.PermRead | namespace.PermSearch
-		}
-		if err := namespace.CheckAccess(r, n, need, op, at); err != nil {
-			return err
-		}
-		return visit(at, n)
-	})
-}

@@ -362,7 +362,7 @@ func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
 	b, rel := mounts.Resolve(to)
 	if a != b {
 		return dfs.Errorf(dfs.CrossMount, what, string(from),
-			"%q is in another under-store mount: copy with 'forebay fs cp' and then remove the source", to)
+			"%q is in another under-store mount: move the files with 'forebay fs mv'", to)
 	}
 
 	if a != nil && a.ReadOnly {

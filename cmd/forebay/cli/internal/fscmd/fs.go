@@ -31,20 +31,20 @@ and preserved in JSON.`,
 	}
 
 	cmdline.Group(fs, lsCommand(con, dialer), statCommand(con, dialer), duCommand(con, dialer),
-		countCommand(con, dialer), quotaCommand(con, dialer), shareCommand(con, dialer), testCommand(dialer),
+		quotaCommand(con, dialer), shareCommand(con, dialer), testCommand(dialer),
 		locationCommand(con, dialer))
 	fs.AddCommand(catCommand(con, dialer), headCommand(con, dialer), tailCommand(con, dialer),
 		checksumCommand(con, dialer))
-	fs.AddCommand(putCommand(con, dialer, h), getCommand(con, dialer, h), cpCommand(con, dialer, h), mvCommand(dialer),
-		lnCommand(dialer), rmCommand(con, dialer, h),
+	fs.AddCommand(putCommand(con, dialer, h), getCommand(con, dialer, h), cpCommand(con, dialer, h),
+		mvCommand(con, dialer, h), lnCommand(dialer), rmCommand(con, dialer, h),
 		mkdirCommand(dialer), touchCommand(dialer, h))
 	fs.AddCommand(chmodCommand(con, dialer, h), chownCommand(con, dialer, h), chgrpCommand(con, dialer, h),
 		pinCommand(con, dialer, h, true),
 		pinCommand(con, dialer, h, false))
 	fs.AddCommand(getXattrCommand(con, dialer), setXattrCommand(dialer), locksCommand(con, dialer))
 	fs.AddCommand(getACLCommand(con, dialer), setACLCommand(con, dialer))
-	fs.AddCommand(freeCommand(con, dialer), loadCommand(con, dialer, h), prefetchCommand(con, dialer),
-		persistCommand(con, dialer), replicationCommand(con, dialer, h))
+	fs.AddCommand(freeCommand(con, dialer, h), loadCommand(con, dialer, h), prefetchCommand(con, dialer),
+		persistCommand(con, dialer, h), replicationCommand(con, dialer, h))
 	fs.AddCommand(mountCommand(dialer), migrateCommand(con, dialer, h), unmountCommand(dialer),
 		mountsCommand(con, dialer))
 	return fs

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"os"
 	"strings"
-	"sync/atomic"
 
 	"github.com/spf13/cobra"
 
@@ -15,52 +15,88 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
-	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// Affected is the JSON form of the number of files and bytes that a command changed.
+// Affected is the JSON form of the result of a command for one file.
 type Affected struct {
 	Path  string `json:"path"`
-	Files int64  `json:"files"`
-	Bytes int64  `json:"bytes,omitempty"`
+	Files int64  `json:"files"` // 0 if there was nothing to do, and otherwise 1
 }
 
-// PrintAffected prints the result of a command for one path.
+// PrintAffected prints the result of a command for one file.
 func PrintAffected(con *console.Console, done Affected, verb string) error {
 	if con.AsJSON() {
 		return con.PrintJSON(done)
 	}
-	con.Printf("%s: %d files %s", console.Escape(done.Path), done.Files, verb)
-	if done.Bytes > 0 {
-		con.Printf(", %s", console.BytesText(done.Bytes, true))
-	}
-	con.Printf("\n")
+	con.Printf("%s: %d files %s\n", console.Escape(done.Path), done.Files, verb)
 	return nil
 }
 
-func freeCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
-	var recursive, force bool
-	cmd := &cobra.Command{
-		Use: "free PATH...", Short: "Drop cached copies of persisted files", Args: cobra.MinimumNArgs(1),
-		Long: "Free cache space by dropping the workers' cached copies of files. The files remain in the " +
-			"under\nstore and are fetched again when read. Files that are not yet in the under store stay cached.",
-		Example: "  forebay fs free -r /dataset",
+// onFilesAndTrees calls onFile, if that is not nil, for each argument that names a file. It then
+// runs the verb's job for all other arguments and for the paths in more, which it does not look up.
+// It prints errors and continues.
+func onFilesAndTrees(
+	ctx context.Context, con *console.Console, c *client.Client, v *jobcmd.Verb, args, more []string,
+	onFile func(path string) error,
+) error {
+	var failed console.Failures
+	var trees []string
+	for _, text := range args {
+		s, err := c.Resolve(ctx, text, client.WithoutSync())
+		switch {
+		case dfs.IsKind(err, dfs.NotFound) && (job.IsPattern(text) || v.Spec.After != 0):
+			trees = append(trees, text)
+		case dfs.IsKind(err, dfs.NotFound) && onFile == nil: // The under store may have it by now.
+			if _, err = c.Resolve(ctx, text, client.WithSyncInterval(0)); err == nil {
+				trees = append(trees, text)
+			}
+			failed.Add(con, err)
+		case err != nil:
+			failed.Add(con, err)
+		case s.IsDir() || onFile == nil || v.NeedsJob():
+			trees = append(trees, text)
+		default:
+			failed.Add(con, onFile(text))
+		}
+
+		if ctx.Err() != nil {
+			return cmp.Or(failed.Result(), ctx.Err())
+		}
 	}
 
-	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "free everything below directories")
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "also free pinned files")
+	failed.Add(con, v.RunAll(ctx, c, append(trees, more...)))
+	return failed.Result()
+}
 
-	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		n, err := c.Free(ctx, string(path), client.FreeOptions{Recursive: recursive, Force: force})
-		if err != nil {
-			return err
-		}
-		return PrintAffected(con, Affected{Path: string(path), Files: n}, "freed")
+func freeCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "free PATH...", Short: "Drop cached copies of persisted files", Args: cobra.MinimumNArgs(1),
+		Long: `Free cache space by dropping the workers' cached copies of files. The files remain in the under
+store and are fetched again when read. Files that are pinned, or not yet in the under store, stay cached.
+
+` + jobcmd.PatternHelp,
+		Example: "  forebay fs free /dataset\n  forebay fs free /results --after 12 --background",
+	}
+
+	v := jobcmd.NewVerb(con, h, cmd, job.Free)
+	cmd.Flags().BoolVarP(&v.Spec.Force, "force", "f", false, "also free pinned files")
+
+	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+		return onFilesAndTrees(ctx, con, c, v, args, nil, func(path string) error {
+			n, err := c.Free(ctx, path, client.FreeOptions{Force: v.Spec.Force})
+			if err != nil {
+				return err
+			}
+			return PrintAffected(con, Affected{Path: path, Files: n}, "freed")
+		})
 	})
 	return cmd
 }
@@ -68,90 +104,85 @@ func freeCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command
 // loadCommand returns the load command. Each block ends up on the worker that later readers will
 // contact.
 func loadCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
-	var metadataOnly bool
-	var parallel int
-	var inventory string
 	cmd := &cobra.Command{
-		Use: "load PATH...", Short: "Load files into the cache", Args: cobra.MinimumNArgs(1),
-		Long: `Cache files ahead of time, so that their first read is fast. The command lists everything below
-the paths in the under store, and then has the workers fetch each file.
+		Use: "load PATH...", Short: "Load files into the cache",
+		Long: `Cache files ahead of time, so that their first read is fast. The workers fetch the files from the
+under store.
 
-The data does not pass through this process. To load in the background, use 'forebay job submit load'.
+With --metadata-only, the master imports the store's listing in bulk. Repeating that brings the
+namespace up to date with the under store.
 
-With --metadata-only, the master imports the listing in bulk. Repeating that brings the namespace up
-to date with the under store.`,
-		Example: "  forebay fs load -j 16 /dataset\n  forebay fs load --metadata-only /bucket",
+` + jobcmd.PatternHelp,
+		Example: `  forebay fs load /dataset
+  forebay fs load '/logs/2026-*/*.parquet' --replicas 2
+  forebay fs load --metadata-only /bucket
+  forebay fs load /bucket --max-rate 100MiB --max-requests 500 --background`,
 	}
 
-	cmd.Flags().BoolVar(&metadataOnly, "metadata-only", false, "load metadata but not file contents")
-	cmd.Flags().StringVar(&inventory, "inventory", "", cmdline.InventoryUsage)
-	cmd.Flags().IntVarP(&parallel, "jobs", "j", 4, "load this many `files` at a time")
+	v := jobcmd.NewVerb(con, h, cmd, job.Load)
+	f := cmd.Flags()
+	f.Int32Var(&v.Spec.Replicas, "replicas", 0, jobcmd.ReplicasUsage)
+	f.BoolVar(&v.Spec.MetadataOnly, "metadata-only", false, "load metadata but not file contents")
+	f.StringVar(&v.Spec.Inventory, "inventory", "", "with --metadata-only, "+cmdline.InventoryUsage)
+	f.BoolVar(&v.Spec.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
+	list := f.String("from-file", "",
+		"read more paths from this local `file` (- for standard input), one per line; runs one job per 1,000 paths")
 
-	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		var omitted console.Failures
-		found, err := loadMetadata(ctx, con, c, &pb.Load{Path: string(path), Inventory: inventory}, &omitted)
-		if err != nil {
-			return err
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if *list != "" {
+			return nil
 		}
+		return cobra.MinimumNArgs(1)(cmd, args)
+	}
 
-		if metadataOnly {
-			return cmp.Or(PrintAffected(con, Affected{Path: string(path), Files: found}, "listed"), omitted.Result())
-		}
-
-		var files, bytes atomic.Int64
-		t := NewTransfer(ctx, con, h, "load", parallel)
-		t.fail(c.WalkDir(ctx, string(path), func(_ string, s *dfs.FileStatus, err error) error {
-			// Skip directories, symbolic links and files that are still being created.
-			if err != nil || s.IsDir() || !s.Completed || (s.Symlink() != "" && !s.Moved()) {
-				t.fail(err)
-				return nil
+	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+		var listed []string
+		if *list != "" {
+			listed, err = readList(con, *list)
+			if err != nil {
+				return dfs.Wrap(err, "read --from-file", *list)
 			}
-
-			t.progress.Expect(s.Length)
-			return t.Start(func() error {
-				n, err := loadOne(t, c, s)
-				bytes.Add(n)
-				if err == nil {
-					files.Add(1)
-				}
-				return err
-			})
-		}))
-
-		if err := t.Wait(); err != nil {
-			return err
 		}
 
-		return cmp.Or(
-			PrintAffected(con, Affected{Path: string(path), Files: files.Load(), Bytes: bytes.Load()}, "loaded"),
-			omitted.Result())
+		if len(args)+len(listed) == 0 {
+			return dfs.Errorf(dfs.InvalidArgument, "read --from-file", *list, "no path was given")
+		}
+		return onFilesAndTrees(ctx, con, c, v, args, listed, nil)
 	})
 	return cmd
 }
 
-// loadAttempts is how often a file is tried while workers are unavailable. The client avoids a
-// worker that has failed, so each attempt uses another.
-const loadAttempts = 4
+// MaxListBytes bounds the input of --from-file to about a million paths.
+const MaxListBytes = 64 << 20
 
-// loadOne has the workers cache a file, and returns its length.
-func loadOne(t *transfer, c *client.Client, s *dfs.FileStatus) (int64, error) {
-	content, err := jobclient.For(c).Content(t.ctx, s)
-	if err != nil {
-		return 0, err
+// readList returns the non-empty lines of a file. Spaces are part of the names.
+func readList(con *console.Console, name string) ([]string, error) {
+	in := con.In
+	if name != "-" {
+		f, err := os.Open(name)
+		if err != nil {
+			return nil, localfile.Error("open", name, err)
+		}
+		defer func() { _ = f.Close() }()
+		in = f
 	}
 
-	for range loadAttempts {
-		_, err = c.Cache(t.ctx, content, 1)
-		if !dfs.IsKind(err, dfs.Unavailable) {
-			break
+	text, err := io.ReadAll(io.LimitReader(in, MaxListBytes+1))
+	if err != nil {
+		return nil, err
+	}
+	if len(text) > MaxListBytes {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name,
+			"it is too long: split it, or name directories or patterns")
+	}
+
+	paths := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
+	for _, p := range paths {
+		if _, err := dfs.ParsePath(p); err != nil {
+			return nil, err
 		}
 	}
-	if err != nil {
-		return 0, err
-	}
-
-	t.progress.Advance(int(s.Length))
-	return content.Length, nil
+	return paths, nil
 }
 
 func replicationCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
@@ -196,20 +227,23 @@ store. Files that are created later do not inherit the setting.`,
 	return cmd
 }
 
-func persistCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
-	var recursive, status bool
+func persistCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
+	var status bool
 	cmd := &cobra.Command{
 		Use: "persist (PATH... | --status [PATH])", Short: "Write unpersisted files to the under store",
 		Long: `Write files that exist only in the workers' cache to the under store, so that they survive the
-loss of those workers. The command returns at once, and the files are written in the background.
+loss of those workers. The command waits until the files of a tree are there. A file that PATH names
+itself is only queued.
 
 With --status, the command starts nothing. It lists the files below PATH (default /) that are still
 waiting to be written and that you are allowed to see. The exit code is then 0 if there are none,
-1 if some are waiting, 10 if some are failing and being retried, and 7 if some are lost.`,
-		Example: "  forebay fs persist -r /results\n  forebay fs persist --status /results",
+1 if some are waiting, 10 if some are failing and being retried, and 7 if some are lost.
+
+` + jobcmd.PatternHelp,
+		Example: "  forebay fs persist /results\n  forebay fs persist --status /results",
 	}
 
-	cmd.Flags().BoolVarP(&recursive, "recursive", "r", false, "persist everything below directories")
+	v := jobcmd.NewVerb(con, h, cmd, job.Persist)
 	cmd.Flags().BoolVar(&status, "status", false, "list files that are waiting, failing or lost, with the reason")
 
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
@@ -219,12 +253,14 @@ waiting to be written and that you are allowed to see. The exit code is then 0 i
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 
-	begin := dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		n, err := c.Persist(ctx, string(path), recursive)
-		if err != nil {
-			return err
-		}
-		return PrintAffected(con, Affected{Path: string(path), Files: n}, "to be persisted")
+	begin := dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+		return onFilesAndTrees(ctx, con, c, v, args, nil, func(path string) error {
+			n, err := c.Persist(ctx, path)
+			if err != nil {
+				return err
+			}
+			return PrintAffected(con, Affected{Path: path, Files: n}, "to be persisted")
+		})
 	})
 
 	look := dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {

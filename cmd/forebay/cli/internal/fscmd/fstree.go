@@ -82,21 +82,3 @@ func (j *treeJob) setAttributes(ctx context.Context, c *client.Client, path dfs.
 	}
 	return j.run(ctx, c, path, &pb.JobSpec{Kind: job.SetAttributes, Attributes: admin.JobAttributes(set)}, direct)
 }
-
-// remove removes path, as a job if that involves an under store and run chooses so.
-func (j *treeJob) remove(ctx context.Context, c *client.Client, path dfs.Path, o client.RemoveOptions) error {
-	direct := func() error { return c.Remove(ctx, string(path), o) }
-	if !o.Recursive || o.CacheOnly {
-		if j.background {
-			return dfs.Errorf(dfs.InvalidArgument, "remove", string(path),
-				"--background needs --recursive, and is of no use with --cache-only")
-		}
-		return direct()
-	}
-
-	s, err := c.Stat(ctx, string(path), client.WithoutSync())
-	if !j.background && (err != nil || s.MountID == 0 || !s.IsDir()) {
-		return direct()
-	}
-	return j.run(ctx, c, path, &pb.JobSpec{Kind: job.Remove, Force: o.Force}, direct)
-}

@@ -21,16 +21,9 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 )
 
-// smallTree is the number of files and directories up to which du and count do work that takes time
-// in proportion to that number.
+// smallTree is the number of files and directories up to which du does work that takes time in
+// proportion to that number.
 const smallTree = 10_000
-
-const usageHelp = `
-
-The master keeps the totals of every directory, so a large tree needs no walk. Its totals omit what
-other programs have changed since its directories were last listed, unless you use --sync. A tree with
-up to 10,000 known entries is first listed completely, which takes long for a large bucket that was
-never listed.`
 
 // usageInfo is the JSON form of the totals of a tree, which include the path itself.
 type usageInfo struct {
@@ -45,48 +38,33 @@ type usageInfo struct {
 	Unlisted int64 `json:"unlisted"`
 }
 
+// line writes the text form of u.
+func (u usageInfo) line(w io.Writer, human bool) {
+	cached := "?"
+	if u.CachedBytes != nil {
+		cached = console.BytesText(*u.CachedBytes, human) + uncertainMark(u.CachedUncertain)
+	}
+	fmt.Fprintf(w, "%14s %14s cached %10d files %8d dirs  %s\n", console.BytesText(u.Bytes, human), cached,
+		u.Files, u.Directories, console.Escape(u.Path))
+}
+
 func duCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
-	var human, cached bool
 	cmd := &cobra.Command{
-		Use: "du PATH...", Short: "Show the total and cached size of directory trees", Args: cobra.MinimumNArgs(1),
-		Long:    "Show the total size of the files in directory trees, and how much of it is cached." + usageHelp,
+		Use: "du PATH...", Short: "Show the size, cached size and file count of trees", Args: cobra.MinimumNArgs(1),
+		Long: `Show the total size of the files in directory trees, how much of it is cached, and the numbers of
+files and directories.
+
+The master keeps the totals of every directory, so a large tree needs no walk. Its totals omit what
+other programs have changed since its directories were last listed, unless you use --sync. A tree with
+up to 10,000 known entries is first listed completely, which takes long for a large bucket that was
+never listed.`,
 		Example: "  forebay fs du -H /dataset /models\n  forebay fs du --sync --cached /bucket",
 	}
 
-	cmd.Flags().BoolVarP(&human, "human", "H", false, "print sizes with units")
-	cmd.Flags().BoolVar(&cached, "cached", false, "also find the cached size of a large tree, by listing all of it")
-
-	addUsageRun(con, dialer, cmd, func(entries int64) bool { return cached || entries <= smallTree },
-		func(u usageInfo, w io.Writer) {
-			cachedText := "?"
-			if u.CachedBytes != nil {
-				cachedText = console.BytesText(*u.CachedBytes, human) + uncertainMark(u.CachedUncertain)
-			}
-			fmt.Fprintf(w, "%14s %14s cached  %s\n", console.BytesText(u.Bytes, human), cachedText,
-				console.Escape(u.Path))
-		})
-	return cmd
-}
-
-func countCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "count PATH...", Short: "Count directories, files and bytes", Args: cobra.MinimumNArgs(1),
-		Long:    "Count the directories, files and bytes in directory trees." + usageHelp,
-		Example: "  forebay fs count /dataset",
-	}
-	addUsageRun(con, dialer, cmd, func(int64) bool { return false }, func(u usageInfo, w io.Writer) {
-		fmt.Fprintf(w, "%10d dirs %10d files %16d bytes  %s\n", u.Directories, u.Files, u.Bytes, console.Escape(u.Path))
-	})
-	return cmd
-}
-
-// addUsageRun makes cmd print the totals of each path argument with the function line. wantCached
-// reports whether to find the cached bytes of a tree with the given number of entries.
-func addUsageRun(
-	con *console.Console, dialer *connection.Dialer, cmd *cobra.Command, wantCached func(entries int64) bool,
-	line func(usageInfo, io.Writer),
-) {
+	human := cmd.Flags().BoolP("human", "H", false, "print sizes with units")
+	cached := cmd.Flags().Bool("cached", false, "also find the cached size of a large tree, by listing all of it")
 	sync := cmd.Flags().Bool("sync", false, "first compare the whole tree with its under store")
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		out := con.NewListing()
 		defer out.End()
@@ -105,7 +83,7 @@ func addUsageRun(
 				info.Directories++
 			}
 
-			if wantCached(u.Files + u.Directories) {
+			if *cached || u.Files+u.Directories <= smallTree {
 				bytes, uncertain, err := admin.CachedBytes(ctx, c, path)
 				switch {
 				case err == nil:
@@ -122,9 +100,10 @@ func addUsageRun(
 				fmt.Fprintf(con.Err, "forebay: %s: %d directories are not fully listed, so the totals may be too low: "+
 					"use --sync\n", console.Escape(string(path)), u.Unloaded)
 			}
-			return cmp.Or(out.Add(info, func(w io.Writer) { line(info, w) }), problems.Result())
+			return cmp.Or(out.Add(info, func(w io.Writer) { info.line(w, *human) }), problems.Result())
 		})(cmd, args)
 	}
+	return cmd
 }
 
 // currentUsage returns the usage of the tree at path, after syncing it if sync is set or the tree
@@ -148,19 +127,20 @@ func currentUsage(
 		return admin.For(c).KnownUsage(ctx, path)
 	}
 
-	if _, err := loadMetadata(ctx, con, c, &pb.Load{Path: string(path)}, problems); err != nil {
+	if err := loadMetadata(ctx, con, c, path, problems); err != nil {
 		return nil, err
 	}
 	return admin.For(c).KnownUsage(ctx, path)
 }
 
-// loadMetadata syncs a tree with the under stores, and returns the number of files that they
-// listed. It reports the entries that it had to omit to problems.
+// loadMetadata syncs a tree with the under stores, so that its totals are right. It reports the
+// entries that it had to omit to problems.
 func loadMetadata(
-	ctx context.Context, con *console.Console, c *client.Client, op *pb.Load, problems *console.Failures,
-) (files int64, err error) {
+	ctx context.Context, con *console.Console, c *client.Client, path dfs.Path, problems *console.Failures,
+) error {
 	var bar *progressbar.ProgressBar
-	for op.Recursive = true; ; {
+	var files int64
+	for op := (&pb.Load{Path: string(path), Recursive: true}); ; {
 		step, err := admin.For(c).LoadStep(ctx, op)
 		files += step.Files
 		if bar != nil {
@@ -173,7 +153,7 @@ func loadMetadata(
 
 		op.Cursor = step.Cursor
 		if err != nil || len(op.Cursor) == 0 {
-			return files, err
+			return err
 		}
 
 		if bar == nil && !con.Quiet && !con.AsJSON() && console.IsTerminal(con.Err) {
@@ -256,7 +236,7 @@ parts of each tree that Forebay has not seen yet, so that the existing files cou
 		var problems console.Failures
 		u, err := admin.For(c).KnownUsage(ctx, path)
 		if err == nil && u.Unloaded > 0 {
-			if _, err = loadMetadata(ctx, con, c, &pb.Load{Path: string(path)}, &problems); err == nil {
+			if err = loadMetadata(ctx, con, c, path, &problems); err == nil {
 				u, err = admin.For(c).KnownUsage(ctx, path)
 			}
 		}

@@ -3,20 +3,20 @@ package fscmd
 import (
 	"cmp"
 	"context"
-	"fmt"
-	"hash/fnv"
 	"path"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/snapshot"
 )
 
@@ -40,161 +40,169 @@ func sourceAndTarget(ctx context.Context, c *client.Client, args []string) (sour
 	return source, target, err
 }
 
-func cpCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
-	var flags CopyFlags
-	cmd := &cobra.Command{
-		Use: "cp SOURCE TARGET", Short: "Copy files within the namespace", Args: cobra.ExactArgs(2),
-		Long: `Copy files within the namespace, including between under-store mounts. The under store or a
-worker copies the data, and the copy is cached when it is first read. The data passes through this
-process only if the source is not persisted, or the write type is MUST_CACHE or ASYNC_THROUGH.`,
-		Example: "  forebay fs cp /dataset/a.tar /archive/a.tar\n  forebay fs cp -r -j 8 /dataset /archive",
+// twoPathVerb is a verb with a source and a target.
+type twoPathVerb struct {
+	*jobcmd.Verb
+	force       bool
+	exactTarget bool
+}
+
+// newTwoPathVerb adds the flags of cp and mv to cmd.
+func newTwoPathVerb(con *console.Console, h host.Host, cmd *cobra.Command, kind string) *twoPathVerb {
+	v := &twoPathVerb{Verb: jobcmd.NewVerb(con, h, cmd, kind)}
+	f := cmd.Flags()
+	f.BoolVarP(&v.force, "force", "f", false, "replace existing files")
+	f.BoolVarP(&v.exactTarget, "no-target-directory", "T", false,
+		"SOURCE becomes TARGET, and is not placed inside it even if TARGET is a directory")
+	f.BoolVar(&v.Spec.DryRun, "dry-run", false, "change nothing; count the actions and print the first few")
+	f.BoolVar(&v.Spec.Verify, "verify", false,
+		"compare checksums of both sides, including files that were already copied")
+	f.BoolVar(&v.Spec.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
+	return v
+}
+
+// paths is sourceAndTarget with regard to --no-target-directory.
+func (v *twoPathVerb) paths(ctx context.Context, c *client.Client, args []string) (source, target dfs.Path, err error) {
+	if !v.exactTarget {
+		return sourceAndTarget(ctx, c, args)
 	}
 
-	flags.register(cmd, true)
+	source, err = dfs.ParsePath(args[0])
+	if err == nil {
+		target, err = dfs.ParsePath(args[1])
+	}
+	return source, target, err
+}
+
+func cpCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
+	var writing CopyFlags
+	cmd := &cobra.Command{
+		Use: "cp SOURCE TARGET", Short: "Copy files within the namespace", Args: cobra.ExactArgs(2),
+		Long: `Copy a file or a tree within the namespace, including between under-store mounts. If TARGET is a
+directory, the copy is placed inside it, unless you give -T. Symbolic links are copied as links.
+
+The copy of a tree keeps modes, times and extended attributes, and also owners if you are the
+superuser. It skips files that an earlier run has copied. Files that exist only in the target are
+kept. With --delete they are removed, but only after all other files were copied and the source's
+under store confirms that they do not exist there.`,
+		Example: `  forebay fs cp /dataset/a.tar /archive/a.tar
+  forebay fs cp -r /dataset /archive
+
+  # Make /nfs/data identical to /bucket/data
+  forebay fs cp -rT --delete --dry-run /bucket/data /nfs/data
+  forebay fs cp -rT --delete --verify /bucket/data /nfs/data`,
+	}
+
+	v := newTwoPathVerb(con, h, cmd, job.Copy)
+	writing.registerWriting(cmd)
+	cmd.Flags().BoolVar(&v.Spec.Delete, "delete", false,
+		"after copying, remove files that exist only in the target; implies --force")
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		opts, err := flags.Options()
+		writing.Force = v.force || v.Spec.Delete
+		opts, err := writing.Options()
 		if err != nil {
 			return err
 		}
 
-		_, target, err := sourceAndTarget(ctx, c, args)
+		source, target, err := v.paths(ctx, c, args)
 		if err != nil {
 			return err
 		}
 
-		status, err := statSource(ctx, c, args[0])
-		if err != nil {
-			return err
-		}
-
-		source := status.Path
-		if status.IsDir() && flags.recursive && !source.Contains(target) {
-			target, err = realTarget(ctx, c, target)
-			c = hostclient.NoFollow(c)
-		}
-
+		s, err := statSource(ctx, c, args[0])
 		switch {
+		case dfs.IsKind(err, dfs.NotFound) && v.Spec.After != 0:
 		case err != nil:
 			return err
-		case status.IsDir() && !flags.recursive:
-			return dfs.Errorf(dfs.IsDirectory, "cp", string(source), "use -r to copy a directory")
-		case status.IsDir() && source.Contains(target):
-			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a directory cannot be copied into itself")
-		case source == target && flags.Force: // Without -f, the copy fails later with AlreadyExists.
-			return dfs.Errorf(dfs.InvalidArgument, "cp", string(source), "a file cannot be copied onto itself")
+		case s.IsDir() && !v.Recursive:
+			return dfs.Errorf(dfs.IsDirectory, "cp", string(s.Path), "use -r to copy a directory")
+		case s.IsDir() && s.Path.Contains(target):
+			return dfs.Errorf(dfs.InvalidArgument, "cp", string(s.Path), "a directory cannot be copied into itself")
+		case s.Path == target && writing.Force: // Without -f, the copy fails later with AlreadyExists.
+			return dfs.Errorf(dfs.InvalidArgument, "cp", string(s.Path), "a file cannot be copied onto itself")
+		case s.IsDir() || s.Symlink() != "" || v.NeedsJob():
+			source = s.Path
+		default:
+			return copyFile(ctx, c, s, target, opts)
 		}
 
-		t := NewTransfer(ctx, con, h, "cp", flags.parallel)
-		t.fail(copyTree(t, c, source, target, flags.Force, opts))
-		return t.Wait()
+		v.Spec.Target = string(target)
+		if err := writing.applyTo(v.Spec); err != nil {
+			return err
+		}
+		return v.Run(ctx, c, string(source))
 	})
 	return cmd
 }
 
-// copyTree copies a file or a directory tree, merging into existing directories. Symbolic links are
-// copied as links. The exception is a link that a policy left behind when it archived a file: the
-// file's content is copied instead.
-func copyTree(t *transfer, c *client.Client, source, target dfs.Path, force bool, opts []client.CreateOption) error {
-	noFollow := hostclient.NoFollow(c)
-	return noFollow.WalkDir(t.ctx, string(source), func(visited string, s *dfs.FileStatus, err error) error {
-		path := dfs.Path(visited)
-		if err != nil {
-			t.fail(err)
-			return nil
-		}
-
-		at := target
-		if path != source {
-			at, err = dfs.ParsePath(string(target) + "/" + source.Relative(path))
-			if err != nil {
-				t.fail(err)
-				return nil
-			}
-		}
-
-		if s.IsDir() {
-			mode := client.WithMode(snapshot.ModeOfCopy(s))
-			return t.Directory(c.Mkdir(t.ctx, string(at), client.WithParents(), mode))
-		}
-
-		t.progress.Expect(s.Length)
-		return t.Start(func() error {
-			s, err := jobclient.For(c).Content(t.ctx, s)
-			if err != nil {
-				return err
-			}
-			if s.Symlink() != "" {
-				return copyLink(t.ctx, c, s, at, force)
-			}
-			if err := s.CheckCopyable(); err != nil {
-				return err
-			}
-			return copyOne(t, c, s, at, opts)
-		})
-	}, reportUnmappable(t.fail))
-}
-
-// copyLink creates a symbolic link. With force, it replaces an existing file by creating the link
-// under a temporary name and renaming it.
-func copyLink(ctx context.Context, c *client.Client, source *dfs.FileStatus, at dfs.Path, force bool) error {
-	link := source.Symlink()
-	err := c.Symlink(ctx, link, string(at))
-	if !force || !dfs.IsKind(err, dfs.AlreadyExists) {
+// copyFile copies the file that s describes.
+func copyFile(
+	ctx context.Context, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.CreateOption,
+) error {
+	if err := s.CheckCopyable(); err != nil {
 		return err
 	}
-	if err := jobclient.For(c).CheckReplace(ctx, source, at); err != nil {
-		return err
-	}
-
-	// The temporary name depends only on the destination path. If an interrupted copy left a
-	// temporary link behind, the next copy therefore finds and removes it.
-	name := fnv.New64a()
-	_, _ = name.Write([]byte(at)) // Hashes never fail.
-	part := at.Parent().Join(fmt.Sprintf(".forebay-%x.part", name.Sum64()))
-	if err := c.Remove(ctx, string(part), client.RemoveOptions{FileOnly: true}); err != nil &&
-		!dfs.IsKind(err, dfs.NotFound) {
-		return err
-	}
-	if err := c.Symlink(ctx, link, string(part)); err != nil {
-		return err
-	}
-
-	err = c.Rename(ctx, string(part), string(at))
-	if err != nil {
-		// Clean up, but return the error from Rename even if Remove also fails.
-		_ = c.Remove(context.WithoutCancel(ctx), string(part), client.RemoveOptions{FileOnly: true})
-	}
-	return err
-}
-
-// copyOne copies the file that s describes.
-func copyOne(t *transfer, c *client.Client, s *dfs.FileStatus, target dfs.Path, opts []client.CreateOption) error {
 	opts = append([]client.CreateOption{client.WithMode(snapshot.ModeOfCopy(s) &^ dfs.ModeSetID)}, opts...)
-	if err := c.Copy(t.ctx, string(s.Path), string(target), opts...); err != nil {
-		return err
-	}
-
-	t.progress.Advance(int(s.Length))
-	return nil
+	return c.Copy(ctx, string(s.Path), string(target), opts...)
 }
 
 // mvCommand returns the mv command. Without -f, the master checks that the target does not exist,
 // atomically with the rename. With -f, the command behaves like rename(2).
-func mvCommand(dialer *connection.Dialer) *cobra.Command {
-	var force bool
+func mvCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "mv SOURCE TARGET", Short: "Rename a file or directory", Args: cobra.ExactArgs(2),
-		Long: "Rename a file or directory. SOURCE and TARGET must be in the same under store. To move files " +
-			"to\nanother under store, use 'forebay job submit move'.\n\nIf both are symbolic links, -f " +
-			"replaces TARGET atomically, even if it leads to a directory.",
-		Example: "  forebay fs mv /dataset/.tmp /dataset/ready",
+		Use: "mv SOURCE TARGET", Short: "Rename or move a file or directory", Args: cobra.ExactArgs(2),
+		Long: `Rename a file or directory, or move it to another under store. If TARGET is a directory, SOURCE is
+placed inside it, unless you give -T. If both are symbolic links, -f replaces TARGET atomically, even
+if it leads to a directory.
+
+Within one under-store mount, this is a single rename. Between mounts, and with --background, --after
+or --dry-run, a job moves the files one by one. It removes each source once its copy is in the under
+store. With -f it merges into an existing directory, so -fT continues a move that was interrupted.`,
+		Example: "  forebay fs mv /dataset/.tmp /dataset/ready\n  forebay fs mv --verify /nfs/2025 /cold/2025",
 	}
 
-	cmd.Flags().BoolVarP(&force, "force", "f", false, "replace the target if it exists")
+	v := newTwoPathVerb(con, h, cmd, job.Move)
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		return move(ctx, c, args, force)
+		if !v.Deferred() {
+			if err := v.rename(ctx, c, args); !dfs.IsKind(err, dfs.CrossMount) {
+				return err
+			}
+		}
+
+		source, target, err := v.paths(ctx, c, args)
+		if err != nil {
+			return err
+		}
+
+		if !v.force {
+			if _, err := c.Stat(ctx, string(target), client.WithSyncInterval(0)); err == nil {
+				return dfs.Errorf(dfs.AlreadyExists, "mv", string(target), "use -f to replace it, or to merge into it")
+			} else if !dfs.IsKind(err, dfs.NotFound) {
+				return err
+			}
+		}
+
+		v.Spec.Target = string(target)
+		return v.Run(ctx, c, string(source))
 	})
 	return cmd
+}
+
+// rename does the work of mv within one under-store mount, and otherwise returns CrossMount.
+func (v *twoPathVerb) rename(ctx context.Context, c *client.Client, args []string) error {
+	if !v.exactTarget {
+		return move(ctx, c, args, v.force)
+	}
+
+	source, target, err := v.paths(ctx, c, args)
+	switch {
+	case err != nil:
+		return err
+	case v.force:
+		return moveOver(ctx, c, source, target)
+	}
+	return c.Rename(ctx, string(source), string(target), client.WithNoReplace())
 }
 
 // move renames args[0] to args[1], or into it if that is a directory. It first assumes that args[1]
@@ -285,37 +293,70 @@ func rmCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *co
 below it is removed, never followed.
 
 Two safety checks prevent data loss, and --force skips both:
-  - With -r, nothing is removed if the under store has files in the tree that Forebay has not
-    seen, because another program added them.
+  - With -r, files that another program has added since their directory was listed are kept, and
+    the command fails.
   - With --cache-only, nothing is removed if a file has not been written to the under store yet.
 
 --cache-only keeps an entry whose owner, mode, ACL, quota, share or pin the under store does not have,
-and drops only its cached data. With --discard-settings, the superuser removes such entries too.
-
-A tree of any size leaves the namespace at once. Removing it from an under store takes a request per
-file, so a huge tree there is removed by a job. That job spares files that were added after their
-directory was listed, and then fails.`,
-		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17\n  forebay fs rm " +
-			"--cache-only -r /bucket/prefix   # the under store keeps it",
+and drops only its cached data. With --discard-settings, the superuser removes such entries too. It
+needs no job, because a tree of any size leaves the namespace at once.`,
+		Example: "  forebay fs rm /dataset/old.tar\n  forebay fs rm -r /scratch/run-17 --max-requests 1000\n" +
+			"  forebay fs rm --cache-only -r /bucket/prefix   # the under store keeps it",
 	}
 
+	v := jobcmd.NewVerb(con, h, cmd, job.Remove)
 	f := cmd.Flags()
-	f.BoolVarP(&o.Recursive, "recursive", "r", false, "remove directories and their contents")
 	f.BoolVarP(&o.Force, "force", "f", false,
 		"ignore missing paths, and skip the safety checks")
 	f.BoolVar(&o.CacheOnly, "cache-only", false, "remove from the namespace and cache, but not from the under store")
 	f.BoolVar(&o.DiscardSettings, "discard-settings", false,
 		"with --cache-only, also drop permissions and limits that only Forebay knows")
 
-	trees := newTreeJob(con, h, cmd)
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		err := trees.remove(ctx, c, path, o)
+		o.Recursive = v.Recursive
+		v.Spec.Force = o.Force
+		return remove(ctx, c, v, path, o)
+	})
+	return cmd
+}
+
+// remove removes path with one request, or with a job if it is a tree in an under store.
+func remove(ctx context.Context, c *client.Client, v *jobcmd.Verb, path dfs.Path, o client.RemoveOptions) error {
+	unlessMissing := func(err error) error {
 		if o.Force && dfs.IsKind(err, dfs.NotFound) {
 			return nil
 		}
 		return err
-	})
-	return cmd
+	}
+	direct := func() error { return unlessMissing(c.Remove(ctx, string(path), o)) }
+
+	switch {
+	case o.CacheOnly && v.Deferred():
+		return dfs.Errorf(dfs.InvalidArgument, "remove", string(path),
+			"--cache-only needs no job: omit --background and --after")
+	case v.Deferred() && !o.Recursive:
+		return dfs.Errorf(dfs.InvalidArgument, "remove", string(path), "--background and --after need --recursive")
+	case o.CacheOnly || !o.Recursive:
+		return direct()
+	}
+
+	if !v.Deferred() {
+		s, err := c.Stat(ctx, string(path), client.WithoutSync())
+		if dfs.IsKind(err, dfs.NotFound) {
+			s, err = c.Stat(ctx, string(path), client.WithSyncInterval(0))
+		}
+		if err != nil || !s.IsDir() || s.MountID == 0 {
+			return direct()
+		}
+	}
+
+	j, err := v.Submit(ctx, c, string(path))
+	if dfs.IsKind(err, dfs.PermissionDenied) && !v.NeedsJob() { // A credential with a scope cannot submit jobs.
+		return direct()
+	} else if err != nil {
+		return unlessMissing(err)
+	}
+	return v.Follow(ctx, c, j)
 }
 
 // mkdirCommand applies --mode only to the last component. New parents get mode 755.

@@ -28,7 +28,7 @@ appears under its name only when it is complete. If LOCAL is -, write to standar
 		Example: "  forebay fs get /dataset/train.tar .\n  forebay fs get -r -j 8 /dataset ./copy",
 	}
 
-	flags.register(cmd, false)
+	flags.register(cmd)
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		sources, target := args[:len(args)-1], args[len(args)-1]
 		info, err := os.Stat(target)

@@ -31,19 +31,36 @@ type CopyFlags struct {
 	BlockSize string
 }
 
-// register adds the flags to cmd. If writes is set, the command creates files in Forebay, and also
-// gets --write-type and --block-size.
-func (f *CopyFlags) register(cmd *cobra.Command, writes bool) {
+// register adds the flags that put and get share to cmd.
+func (f *CopyFlags) register(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVarP(&f.recursive, "recursive", "r", false, "copy directories recursively")
 	flags.BoolVarP(&f.Force, "force", "f", false, "overwrite existing files")
 	flags.IntVarP(&f.parallel, "jobs", "j", 4, "copy this many `files` at a time")
-	if writes {
-		flags.StringVarP(&f.WriteType, "write-type", "w", "", "where to write: CACHE_THROUGH (cache and under "+
-			"store), MUST_CACHE (cache only), THROUGH (under store only) or ASYNC_THROUGH (cache now, under "+
-			"store later)")
-		flags.StringVar(&f.BlockSize, "block-size", "", "block `size` of the new files")
+}
+
+// registerWriting adds the flags of a command that creates files in Forebay.
+func (f *CopyFlags) registerWriting(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVarP(&f.WriteType, "write-type", "w", "", "where to write: CACHE_THROUGH (cache and under "+
+		"store), MUST_CACHE (cache only), THROUGH (under store only) or ASYNC_THROUGH (cache now, under "+
+		"store later)")
+	flags.StringVar(&f.BlockSize, "block-size", "", "block `size` of the new files")
+}
+
+// applyTo sets the fields of a copy job that correspond to Options.
+func (f *CopyFlags) applyTo(spec *pb.JobSpec) (err error) {
+	spec.NoReplace = !f.Force
+	if f.WriteType != "" {
+		t, err := dfs.ParseWriteType(f.WriteType)
+		if err != nil {
+			return err
+		}
+		spec.WriteType = new(pb.WriteType(t))
 	}
+
+	spec.BlockSize, err = cmdline.SizeFlag(f.BlockSize)
+	return err
 }
 
 // Options converts the flags to client options. Unset flags use the client's configuration.
@@ -82,7 +99,9 @@ is read from standard input.`,
 			"c . | forebay fs put - /backup/today.tar",
 	}
 
-	flags.register(cmd, true)
+	flags.register(cmd)
+	flags.registerWriting(cmd)
+
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
 		opts, err := flags.Options()
 		if err != nil {

@@ -4,9 +4,9 @@ package jobcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -18,7 +18,6 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
@@ -31,10 +30,11 @@ import (
 func Command(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	return cmdline.Group(&cobra.Command{
 		Use: "job", Short: "Submit and manage background jobs",
-		Long: `Submit and manage jobs. A job applies one operation, such as load or copy, to whole directory trees.
-It runs in the background on the workers and continues after this command exits. It survives
-worker failures and master failover without repeating finished work.`,
-		Example: "  forebay job submit load /dataset --replicas 2\n  forebay job ls\n  forebay job watch 1",
+		Long: `Submit and manage jobs. A job applies one operation to whole directory trees. It runs on the workers,
+and survives worker failures and master failover without repeating finished work.
+
+The commands 'forebay fs load', 'free', 'persist', 'cp', 'mv' and 'rm' submit most jobs.`,
+		Example: "  forebay fs load /dataset --background\n  forebay job ls\n  forebay job watch 1",
 	}, jobSubmitCommand(con, dialer, h),
 		jobListCommand(con, dialer, "ls", "List queued, running and paused jobs", false),
 		jobListCommand(con, dialer, "history", "List finished jobs", true),
@@ -43,166 +43,6 @@ worker failures and master failover without repeating finished work.`,
 			pb.ControlJobRequest_CANCEL),
 		jobControlCommand(con, dialer, "pause", "Pause jobs", pb.ControlJobRequest_PAUSE),
 		jobControlCommand(con, dialer, "resume", "Resume paused jobs", pb.ControlJobRequest_RESUME))
-}
-
-// syncKind describes "job submit sync". The master has no such job kind; the command submits a copy
-// job with Delete set.
-var syncKind = job.Kind{
-	Name: "sync", Short: "make one tree identical to another by copying and deleting", HasTarget: true,
-}
-
-// jobHelp holds the long help texts of job kinds. jobKindCommand builds those that are missing
-// here.
-var jobHelp = map[string]string{
-	job.Load: `Cache files ahead of time, so that their first read is fast. The command submits a background job
-in which the workers fetch the files from the under store, and prints the job's ID.
-
-With --metadata-only, the master imports the store's listing in bulk. Running the job again brings the
-namespace up to date with the under store.`,
-	job.Remove: `Remove a directory tree from Forebay and from its under store. The command submits a background
-job and prints its ID. The workers remove the files, and then the directories. Canceling the job does
-not bring back what it has removed.`,
-	job.Free: `Free cache space by dropping the workers' cached copies of files. The files remain in the under
-store, and files that are not there yet stay cached. The command submits a background job and
-prints its ID.`,
-	job.Persist: `Write files that exist only in the workers' cache to the under store, so that they survive the
-loss of those workers. The command submits a background job and prints its ID.`,
-	job.Replicate: `Copy files to more workers, until each block is cached on as many workers as --replicas or the
-file's own minimum requires (see 'forebay fs set-replication'). The command submits a background
-job and prints its ID.`,
-}
-
-var jobExamples = map[string]string{
-	job.Load: "  forebay job submit load /dataset --watch\n  forebay job submit load '/logs/2026-*/*.parquet' " +
-		"--replicas 2\n" +
-		"  forebay job submit load --metadata-only /bucket\n  forebay job submit load /bucket --max-rate 100MiB " +
-		"--max-requests 500",
-	job.Remove:    "  forebay job submit remove /bucket/tmp --max-requests 1000",
-	job.Free:      "  forebay job submit free /old-dataset",
-	job.Persist:   "  forebay job submit persist /results --watch\n  forebay job submit free /results --after 12",
-	job.Replicate: "  forebay job submit replicate /hot --replicas 3",
-	job.Copy: "  forebay job submit copy /bucket/data /nfs/data\n  forebay job submit copy /bucket/data /nfs/data " +
-		"--delete --dry-run --watch\n" +
-		"  forebay job submit copy /bucket/data /nfs/data --delete --verify",
-	syncKind.Name: "  forebay job submit sync /bucket/data /nfs/data --dry-run --watch\n  forebay job submit sync " +
-		"/bucket/data /nfs/data",
-	job.Consistency: "  forebay job submit check / --watch\n  forebay job submit check /bucket --data --repair " +
-		"--max-rate 200MiB --watch",
-	job.Move: "  forebay job submit move /nfs/2025 /cold/2025 --watch",
-}
-
-// deleteHelp describes, per job kind, what happens to files that exist only in the target.
-var deleteHelp = map[string]string{
-	job.Copy: "Files that exist only in TARGET are kept. With --delete they are removed, but only after\nall other " +
-		"files were copied and the source's under store confirms that they do not exist there.",
-	syncKind.Name: "Files that exist only in TARGET are removed after every file was copied. This is the same " +
-		"as\n`copy --delete`, and the job is listed as a copy.",
-	job.Move: "Files that exist only in TARGET are kept.",
-}
-
-// jobKindCommand returns the submit subcommand for one job kind. The master validates paths and
-// permissions before it creates the job.
-func jobKindCommand(con *console.Console, dialer *connection.Dialer, h host.Host, k job.Kind) *cobra.Command {
-	spec := &pb.JobSpec{Kind: k.Name}
-	if k == syncKind {
-		spec.Kind, spec.Delete = job.Copy, true
-	}
-
-	watch := false
-	cmd := &cobra.Command{
-		Use: k.Name + " PATH...", Short: strings.ToUpper(k.Short[:1]) + k.Short[1:], Args: cobra.MinimumNArgs(1),
-		Long: jobHelp[k.Name], Example: jobExamples[k.Name],
-	}
-	f := cmd.Flags()
-	f.BoolVarP(&watch, "watch", "w", false, "wait for the job to finish, like 'job watch'")
-	f.Int32Var(&spec.Priority, "priority", 0,
-		"1 runs this job before your other jobs, and -1 after them; other users' jobs are not affected")
-	f.Uint64Var(&spec.After, "after", 0,
-		"start only after the job with this `ID` has succeeded; the paths need not exist until then")
-
-	rate := ""
-	if k.Name != job.Free { // A free job transfers no data.
-		f.StringVar(&rate, "max-rate", "", "limit the whole job to this many `bytes` per second, such as 100MiB")
-		f.Int32Var(&spec.MaxRequests, "max-requests", 0,
-			"limit the whole job to this many under-store requests per second")
-	}
-
-	switch k.Name {
-	case job.Load, job.Replicate:
-		f.Int32Var(&spec.Replicas, "replicas", 0,
-			"`number` of workers that should cache each block (default: each file's minimum replication)")
-	case job.Free:
-		f.BoolVarP(&spec.Force, "force", "f", false, "also free pinned files")
-	case job.Remove:
-		f.BoolVarP(&spec.Force, "force", "f", false,
-			"also remove what other programs have added to the under store since its directories were listed")
-		cmd.Use = k.Name + " PATH"
-		cmd.Args = cobra.ExactArgs(1)
-	}
-
-	if k.Name == job.Load {
-		f.BoolVar(&spec.MetadataOnly, "metadata-only", false, "load metadata but not file contents")
-		f.StringVar(&spec.Inventory, "inventory", "", "with --metadata-only, "+cmdline.InventoryUsage)
-	}
-
-	if k.HasTarget {
-		cmd.Use = k.Name + " SOURCE TARGET"
-		cmd.Args = cobra.ExactArgs(2)
-		cmd.Long = cmd.Short +
-			".\n\nSOURCE becomes TARGET; it is not placed inside TARGET. Files in TARGET that differ are replaced.\n" +
-			deleteHelp[k.Name] + "\n" +
-			"Modes, times and extended attributes are preserved, and so are owners if you are the superuser."
-		f.BoolVar(&spec.DryRun, "dry-run", false, "change nothing; count the actions and print the first few")
-		f.BoolVar(&spec.Verify, "verify", false,
-			"compare checksums of both sides, including files that were already copied")
-	}
-
-	if k.Name == job.Consistency {
-		cmd.Long = cmd.Short + ".\n\n" +
-			`The job reports each file that exists only in Forebay's namespace or only in the under store, or
-that differs between the two. If there are any, the job fails and 'job watch' exits with 1. Files
-that have not been written to the under store yet do not count as differences.
-
-With --repair, the job updates the namespace from the under store and drops cached copies that
-differ. A file that has vanished from the under store is reported, but is not removed while a
-worker still caches any part of it.`
-		f.BoolVar(&spec.Repair, "repair", false, "repair the differences that can be repaired without losing data")
-		f.BoolVar(&spec.Data, "data", false, "also compare all cached data with the under store")
-	}
-
-	if k.HasTarget || k.Name == job.Load || k.Name == job.Consistency {
-		f.BoolVar(&spec.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
-	}
-	if k.Name == job.Copy {
-		f.BoolVar(&spec.Delete, "delete", false, "after copying, remove files that exist only in TARGET")
-	}
-
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
-		spec.MaxRate, err = cmdline.SizeFlag(rate)
-		if err != nil {
-			return dfs.Wrap(err, "read --max-rate", rate)
-		}
-
-		spec.Paths = args
-		if k.HasTarget {
-			spec.Paths, spec.Target = args[:1], args[1]
-		}
-
-		j, err := admin.For(c).SubmitJob(ctx, spec)
-		if err != nil {
-			return err
-		}
-
-		if watch {
-			return Watch(ctx, con, h, c, j.Id)
-		}
-		return PrintSubmitted(con, j)
-	})
-
-	if k.Name == job.Load {
-		addFromFile(con, cmd)
-	}
-	return cmd
 }
 
 // PrintSubmitted prints the ID of a new job.
@@ -317,90 +157,20 @@ func jobControlCommand(
 	}
 }
 
-// MaxListBytes bounds the input of --from-file to about a million paths.
-const MaxListBytes = 64 << 20
-
-// addFromFile adds --from-file to cmd, which appends a file's lines to the arguments. The paths are
-// split into as many jobs as needed. One failed submission does not stop the rest unless the
-// cluster is unreachable.
-func addFromFile(con *console.Console, cmd *cobra.Command) {
-	name := cmd.Flags().String("from-file", "",
-		"read more paths from this local `file` (- for standard input), one per line; submits one job per 1,000 paths")
-	check, run := cmd.Args, cmd.RunE
-	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if *name != "" {
-			return nil
-		}
-		return check(cmd, args)
-	}
-
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *name == "" {
-			return run(cmd, args)
-		}
-
-		listed, err := readList(con, *name)
-		if err != nil {
-			return dfs.Wrap(err, "read --from-file", *name)
-		}
-
-		var failed console.Failures
-		for paths := append(args, listed...); ; {
-			n := pathsPerJob(paths)
-			err := run(cmd, paths[:n])
-			failed.Add(con, err)
-			paths = paths[n:]
-			if len(paths) == 0 || cmd.Context().Err() != nil || dfs.IsKind(err, dfs.Unavailable) ||
-				dfs.IsKind(err, dfs.DeadlineExceeded) {
-				return failed.Result()
-			}
-		}
-	}
-}
-
-// pathsPerJob returns how many of the leading paths fit into one job.
-func pathsPerJob(paths []string) (n int) {
-	for bytes := 0; n < min(len(paths), job.MaxPaths); n++ {
-		bytes += len(paths[n])
-		if bytes > job.MaxPathBytes && n > 0 {
-			break
-		}
-	}
-	return n
-}
-
-// readList returns the non-empty lines of a file. Spaces are part of the names.
-func readList(con *console.Console, name string) ([]string, error) {
-	in := con.In
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, localfile.Error("open", name, err)
-		}
-		defer func() { _ = f.Close() }()
-		in = f
-	}
-
-	text, err := io.ReadAll(io.LimitReader(in, MaxListBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(text) > MaxListBytes {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name,
-			"it is too long: split it, or name directories or patterns")
-	}
-
-	paths := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
-	for _, p := range paths {
-		if _, err := dfs.ParsePath(p); err != nil {
-			return nil, err
-		}
-	}
-	return paths, nil
-}
-
-// PollInterval is the time between status requests while waiting for a job or a worker.
+// PollInterval is the longest time between status requests while waiting for a job or a worker.
 const PollInterval = 300 * time.Millisecond
+
+const (
+	// firstPoll is the first pause while waiting for a job. The pauses grow, so that a short job is
+	// not delayed.
+	firstPoll = 5 * time.Millisecond
+	// noExecutorNotice is how long a job waits for an executor before the user is told.
+	noExecutorNotice = 2 * time.Second
+	// noExecutorLimit is how long a command waits for an executor to start its own job. It lets
+	// executors find a new leader.
+	noExecutorLimit = 15 * time.Second
+	noExecutorText  = "no worker is running jobs: start one, or check 'forebay admin report' and executor.tasks"
+)
 
 func jobWatchCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	return &cobra.Command{
@@ -426,40 +196,107 @@ func Watch(ctx context.Context, con *console.Console, h host.Host, c *client.Cli
 // Await polls a job until it finishes. On a terminal it shows a progress bar. It survives a master
 // failover, because the client retries each request.
 func Await(ctx context.Context, con *console.Console, h host.Host, c *client.Client, id uint64) (*pb.Job, error) {
-	var bar *progressbar.ProgressBar
-	for {
-		j, err := admin.For(c).Job(ctx, id)
-		if err != nil {
-			return nil, err
-		}
+	return (&watcher{con: con, h: h}).await(ctx, c, id)
+}
 
-		if j.Finished != 0 {
-			if bar != nil {
-				_ = bar.Clear() // Drawing errors are harmless.
-			}
+// watcher shows the progress of one job.
+type watcher struct {
+	con *console.Console
+	h   host.Host
+	// mayGiveUp makes await return errNoExecutor if no executor starts the job.
+	mayGiveUp bool
+
+	bar         *progressbar.ProgressBar
+	idleSince   time.Time // since when the job has lacked an executor, or zero
+	toldIdle    bool
+	toldRetries bool
+}
+
+var errNoExecutor = errors.New("no executor")
+
+// await implements Await.
+func (w *watcher) await(ctx context.Context, c *client.Client, id uint64) (*pb.Job, error) {
+	defer w.clearBar()
+
+	for pause := firstPoll; ; pause = min(pause+pause/4, PollInterval) {
+		j, err := admin.For(c).Job(ctx, id)
+		if err == nil && j.Finished != 0 {
 			return j, nil
 		}
 
-		if bar == nil && !con.Quiet && !con.AsJSON() && console.IsTerminal(con.Err) {
-			bar = progressbar.NewOptions64(max(j.Counts.Found, 1), progressbar.OptionSetWriter(con.Err),
-				progressbar.OptionClearOnFinish(),
-				progressbar.OptionFullWidth(), progressbar.OptionShowCount(), progressbar.OptionShowIts(),
-				progressbar.OptionSetItsString("files"),
-				progressbar.OptionSetPredictTime(true))
+		if err == nil {
+			err = w.explainDelay(j)
+		}
+		if err == nil {
+			w.drawBar(j)
+			err = w.h.Sleep(ctx, pause)
 		}
 
-		if bar != nil {
-			bar.Describe(BarText(j))
-			bar.ChangeMax64(max(j.Counts.Found, j.Counts.Done+j.Counts.Failed, 1))
-			// Keep the bar below 100% while the job runs, because a full bar erases itself.
-			_ = bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0)))
-		}
-
-		if err := h.Sleep(ctx, PollInterval); err != nil {
+		if ctx.Err() != nil {
 			return nil, dfs.Errorf(dfs.Canceled, "watch job", "",
 				"job %d is still running: `forebay job cancel %d` cancels it", id, id)
+		} else if err != nil {
+			return nil, err
 		}
 	}
+}
+
+// explainDelay tells the user, once for each reason, why the job may not be making progress.
+func (w *watcher) explainDelay(j *pb.Job) error {
+	if j.LastRetry != "" && !w.toldRetries && !w.con.Quiet {
+		w.toldRetries = true
+		w.tell("job %d is retrying: %s", j.Id, console.Escape(j.LastRetry))
+	}
+
+	if !j.NoExecutor {
+		w.idleSince = time.Time{}
+		return nil
+	}
+	if w.idleSince.IsZero() {
+		w.idleSince = w.h.Now()
+	}
+
+	idle := w.h.Now().Sub(w.idleSince)
+	if idle >= noExecutorNotice && !w.toldIdle {
+		w.toldIdle = true
+		w.tell("job %d is waiting, because %s", j.Id, noExecutorText)
+	}
+	if idle >= noExecutorLimit && w.mayGiveUp && j.Started == 0 {
+		return errNoExecutor
+	}
+	return nil
+}
+
+// tell prints a line to standard error.
+func (w *watcher) tell(format string, args ...any) {
+	w.clearBar()
+	fmt.Fprintf(w.con.Err, "forebay: "+format+"\n", args...)
+}
+
+func (w *watcher) clearBar() {
+	if w.bar != nil {
+		_ = w.bar.Clear() // Drawing errors are harmless.
+	}
+}
+
+// drawBar updates the progress bar, if standard error is a terminal.
+func (w *watcher) drawBar(j *pb.Job) {
+	if w.con.Quiet || w.con.AsJSON() || !console.IsTerminal(w.con.Err) {
+		return
+	}
+
+	if w.bar == nil {
+		w.bar = progressbar.NewOptions64(max(j.Counts.Found, 1), progressbar.OptionSetWriter(w.con.Err),
+			progressbar.OptionClearOnFinish(),
+			progressbar.OptionFullWidth(), progressbar.OptionShowCount(), progressbar.OptionShowIts(),
+			progressbar.OptionSetItsString("files"),
+			progressbar.OptionSetPredictTime(true))
+	}
+
+	w.bar.Describe(BarText(j))
+	w.bar.ChangeMax64(max(j.Counts.Found, j.Counts.Done+j.Counts.Failed, 1))
+	// Keep the bar below 100% while the job runs, because a full bar erases itself.
+	_ = w.bar.Set64(min(j.Counts.Done+j.Counts.Failed, max(j.Counts.Found-1, 0)))
 }
 
 // BarText returns the label of a job's progress bar.
@@ -569,24 +406,4 @@ func limitsText(spec *pb.JobSpec) string {
 		parts = append(parts, fmt.Sprintf("%d under-store requests per second", spec.MaxRequests))
 	}
 	return strings.Join(parts, ", ")
-}
-
-// jobSubmitCommand returns the job submit command. It has one subcommand per job kind, each with
-// only the flags that apply to that kind.
-func jobSubmitCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
-	submit := &cobra.Command{
-		Use: "submit", Short: "Submit a job and print its ID",
-		Long: `Submit a background job and print its ID. The job runs with your permissions.
-
-Each PATH is a file, a directory tree, or a quoted glob pattern: * and ? match within one name,
-and [ab] matches one of several characters.`,
-	}
-
-	var kinds []*cobra.Command
-	for _, k := range job.Kinds {
-		if !k.System && !k.Snapshot && k.Name != job.SetAttributes { // Other commands submit those.
-			kinds = append(kinds, jobKindCommand(con, dialer, h, k))
-		}
-	}
-	return cmdline.Group(submit, append(kinds, jobKindCommand(con, dialer, h, syncKind))...)
 }

@@ -81,7 +81,7 @@ func (s commands) printOutcome(j *pb.Job) error {
 	for _, text := range j.Problems {
 		fmt.Fprintf(s.con.Err, "warning: %s\n", console.Escape(text))
 	}
-	if err := admin.SnapshotJobError(j); err != nil {
+	if err := admin.JobError(j); err != nil {
 		return err
 	}
 

@@ -6,11 +6,13 @@ import (
 
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
 
 const (
 	pendingInterval = 200 * time.Millisecond
+	queuingInterval = 20 * time.Millisecond
 	// retryGrace is how long uploads may all fail before the wait for them ends.
 	retryGrace = 3 * time.Second
 	// stallLimit ends the wait if some uploads fail and none completes. It exceeds the longest
@@ -23,13 +25,16 @@ const (
 // keep failing.
 func (s *Store) Persist(ctx context.Context, report func(files int)) error {
 	// Another client, such as `forebay fs`, may have written files that are not queued.
+	var queuing *proto.Job
 	if s.snapshot == nil && s.cluster.UnevictableBytes() > 0 {
-		if _, err := s.client.Persist(ctx, string(dfs.Root), true); err != nil && !dfs.IsKind(err, dfs.ReadOnly) {
+		var err error
+		queuing, err = admin.For(s.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/"}})
+		if err != nil {
 			return err
 		}
 	}
 
-	stuck, err := s.awaitUploads(ctx, report)
+	stuck, err := s.awaitUploads(ctx, queuing, report)
 	if err == nil && stuck.files > 0 {
 		err = dfs.Errorf(dfs.UnderStore, "upload pending files to", s.cfg.URI, "%d file(s) are only in %s: keep "+
 			"that directory, and mount the store again to upload them; %s failed with: %s",
@@ -40,9 +45,9 @@ func (s *Store) Persist(ctx context.Context, report func(files int)) error {
 }
 
 // awaitUploads waits until no file is pending, or until the uploads keep failing. It returns the
-// files that are left.
-func (s *Store) awaitUploads(ctx context.Context, report func(files int)) (pendingFiles, error) {
-	previous, err := s.pending(ctx) // as of the last completed upload
+// files that are left. queuing is a job that adds pending files, or nil.
+func (s *Store) awaitUploads(ctx context.Context, queuing *proto.Job, report func(files int)) (pendingFiles, error) {
+	previous, err := s.nextPending(ctx, queuing) // as of the last completed upload
 	if err != nil || previous.files == 0 {
 		return previous, err
 	}
@@ -53,7 +58,7 @@ func (s *Store) awaitUploads(ctx context.Context, report func(files int)) (pendi
 			return previous, dfs.Wrap(err, "upload pending files to", s.cfg.URI)
 		}
 
-		now, err := s.pending(ctx)
+		now, err := s.nextPending(ctx, queuing)
 		if err != nil || now.files == 0 {
 			return now, err
 		}
@@ -76,6 +81,32 @@ type pendingFiles struct {
 	failing  int                // files whose last attempt failed
 	failures int                // failed attempts of all files
 	example  *proto.PendingFile // one of the failing files
+}
+
+// nextPending is like pending, but returns no files only once the job queuing has ended.
+func (s *Store) nextPending(ctx context.Context, queuing *proto.Job) (pendingFiles, error) {
+	for {
+		p, err := s.pending(ctx)
+		if err != nil || p.files > 0 || queuing == nil {
+			return p, err
+		}
+
+		j, err := admin.For(s.client).Job(ctx, queuing.Id)
+		if err != nil {
+			return p, err
+		}
+
+		if j.Finished != 0 {
+			if err := admin.JobError(j); !dfs.IsKind(err, dfs.ReadOnly) {
+				return p, err
+			}
+			return p, nil
+		}
+
+		if err := s.h.Sleep(ctx, queuingInterval); err != nil {
+			return p, dfs.Wrap(err, "upload pending files to", s.cfg.URI)
+		}
+	}
 }
 
 func (s *Store) pending(ctx context.Context) (p pendingFiles, err error) {

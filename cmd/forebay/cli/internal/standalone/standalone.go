@@ -400,7 +400,7 @@ func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 
 	if m.ReadOnly {
 		// Files that an earlier run left pending could not be uploaded afterwards.
-		stuck, err := s.awaitUploads(ctx, func(int) {})
+		stuck, err := s.awaitUploads(ctx, nil, func(int) {})
 		if err != nil {
 			return err
 		}

@@ -28,7 +28,7 @@ export default {
     return [
       list(view, "active", active, empty("jobs", "No jobs are active",
         "Load a directory under ", h("a", { href: href("files") }, "Files"), ", or run ",
-        h("code", "forebay job submit"), ".")),
+        h("code", "forebay fs load"), ".")),
       list(view, "finished", finished, empty("jobs", "No jobs have finished")),
     ];
   },
