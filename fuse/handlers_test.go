@@ -335,9 +335,9 @@ func testRefused(t *testing.T, f *testFS) {
 		"mknod of a directory": {
 			f.Mknod(nil, &fuse.MknodIn{InHeader: here, Mode: syscall.S_IFDIR}, "x", &fuse.EntryOut{}), syscall.EINVAL,
 		},
-		"a name that is taken": {
-			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "plain", &fuse.EntryOut{}),
-			syscall.EEXIST,
+		"a second name": {
+			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: file.NodeId}, "second", &fuse.EntryOut{}),
+			syscall.EPERM,
 		},
 		"a name for no node": {
 			f.Link(nil, &fuse.LinkIn{InHeader: here, Oldnodeid: 999}, "x", &fuse.EntryOut{}), syscall.ENOENT,
@@ -909,8 +909,8 @@ func (e expiredNames) ExpireEntry(_ uint64, name string) {
 }
 
 // TestNoLongTimeout checks that the kernel gets only the default, short cache timeout for files
-// whose attributes no cache lease protects: dirty files, hard-linked files, and all files of a
-// client without a metadata cache.
+// whose attributes no cache lease protects: dirty files, and all files of a client without a
+// metadata cache.
 func TestNoLongTimeout(t *testing.T) { testenv.Virtual(t, testNoLongTimeout) }
 
 func testNoLongTimeout(t *testing.T) {
@@ -929,11 +929,9 @@ func testNoLongTimeout(t *testing.T) {
 
 	f.create(t, "plain", 0)
 	wantStatus(t, fuse.OK, f.write(f.create(t, "unsent", 0).Fh, 0, "x"))
-	wantStatus(t, fuse.OK,
-		f.Link(nil, &fuse.LinkIn{InHeader: root, Oldnodeid: f.create(t, "linked", 0).NodeId}, "too", &fuse.EntryOut{}))
 	testenv.Until(t, "a file gets a lease", func() bool { return long("plain") })
-	if long("unsent") || long("linked") {
-		t.Error("a dirty or hard-linked file got a long timeout")
+	if long("unsent") {
+		t.Error("a dirty file got a long timeout")
 	}
 
 	wantStatus(t, fuse.OK, f.Rename(nil, &fuse.RenameIn{InHeader: root, Newdir: rootNode}, "plain", "moved"))

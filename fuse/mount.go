@@ -148,7 +148,7 @@ func newMounted(c *client.Client, o Options) *Mounted {
 	m.fs = general.New(general.Config{
 		Config: cfg, Staging: staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state),
 		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
-		NoSymlinks: o.NoSymlinks, NoHardLinks: o.NoHardLinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
+		NoSymlinks: o.NoSymlinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
 		ReadOnly: o.ReadOnly, LocalLocks: o.LocalLocks,
 		CanMapDirect: func() bool { return m.conn.Attached() && m.conn.Supports(fuse.CAP_DIRECT_IO_ALLOW_MMAP) },
 	})

@@ -60,8 +60,8 @@ type Options struct {
 	// It applies to all other uses of the mount's client too.
 	Hard bool
 
-	// NoSymlinks and NoHardLinks refuse to create such links, with EPERM.
-	NoSymlinks, NoHardLinks bool
+	// NoSymlinks refuses to create symbolic links, with EPERM.
+	NoSymlinks bool
 	// NoXattrs refuses to set extended attributes and ACLs, with ENOTSUP.
 	NoXattrs bool
 	// MinModes, if not nil, are the modes that files and directories would get if their metadata

@@ -135,20 +135,6 @@ func TestWriteAfterOutsideChange(t *testing.T) {
 	}
 }
 
-// TestLinkToReplacedFile checks link(2) while the kernel still knows the file that had the name
-// before.
-func TestLinkToReplacedFile(t *testing.T) {
-	c := cluster(t)
-	point := mount(t, c, Options{})
-	writeFile(t, point+"/f", "old")
-	writeFile(t, point+"/g", "newer")
-	checkContent(t, point+"/f", "old")
-	ok(t, c.Rename(t.Context(), "/g", "/f"))
-
-	ok(t, os.Link(point+"/f", point+"/link"))
-	checkContent(t, point+"/link", "newer")
-}
-
 // TestMovedFiles checks that a file stays readable after a tiering policy has moved it to another
 // under store and left a symlink behind. It reads through a handle that was already open, at the
 // original path, and after a rename.

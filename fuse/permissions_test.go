@@ -87,7 +87,7 @@ func TestDirectoryTimes(t *testing.T) {
 	old := time.Unix(1000, 0)
 	for i, change := range []func() error{
 		func() error { return os.WriteFile(a+"/f", nil, 0o644) },
-		func() error { return os.Link(a+"/f", a+"/g") },
+		func() error { return os.WriteFile(a+"/g", nil, 0o644) },
 		func() error { return os.Rename(a+"/g", a+"/h") },
 		func() error { return os.Chtimes(a, old, old) },
 		func() error { return os.Symlink("f", a+"/l") },

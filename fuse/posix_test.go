@@ -25,9 +25,12 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// skippedPosixTests are the go-fuse cases that no file system passes or that take too long.
+// skippedPosixTests are the go-fuse cases that need hard links, that no file system passes, or that
+// take too long.
 var skippedPosixTests = map[string]string{
 	"FcntlFlockLocksFile": "a process's locks do not exclude each other: ext4 fails it, too",
+	"Link":                "hard links are refused",
+	"LinkUnlinkRename":    "hard links are refused",
 	"OpenSymlinkRace":     "takes a minute; TestReplacedWhileOpened covers it",
 }
 

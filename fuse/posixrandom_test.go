@@ -48,8 +48,6 @@ digest NAME
 digest NAME
 unlink NAME
 rename NAME NAME
-link NAME NAME
-link NAME NAME
 stat NAME links
 chmod NAME 0600
 fchmod OPEN 0644

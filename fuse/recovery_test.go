@@ -27,7 +27,7 @@ import (
 func TestRestored(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, *testFS, *fuse.CreateOut){
 		"numbers": numbersAreNew, "released": diedInRelease, "copy gone": copyIsGone, "copy used again": copyIsAnothers,
-		"appended once": diedAfterFlush, "forgotten": nothingStays, "no directory": directoryIsForgotten,
+		"appended once": diedAfterFlush, "forgotten": nothingStays,
 	} {
 		testenv.RunVirtual(t, name, func(t *testing.T) {
 			f := isolated(t, cluster(t))
@@ -135,21 +135,6 @@ func nothingStays(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	if found, err := recovery.New(f.Recovery.Snapshot()).Recover(); err != nil || !found.Empty() {
 		t.Errorf("want nothing: %v, %v", found, err)
 	}
-}
-
-// directoryIsForgotten checks that a hard-linked file can be flushed after a crash, even if the
-// kernel has forgotten the directory of its most recently used link.
-func directoryIsForgotten(t *testing.T, f *testFS, file *fuse.CreateOut) {
-	dir := &fuse.EntryOut{}
-	wantStatus(t, fuse.OK,
-		f.Mkdir(nil, &fuse.MkdirIn{InHeader: fuse.InHeader{NodeId: rootNode}, Mode: 0o755}, "d", dir))
-	in := fuse.InHeader{NodeId: dir.NodeId}
-	wantStatus(t, fuse.OK, f.Link(nil, &fuse.LinkIn{InHeader: in, Oldnodeid: file.NodeId}, "g", &fuse.EntryOut{}),
-		f.Lookup(nil, &in, "g", &fuse.EntryOut{}))
-	f.Forget(dir.NodeId, 1)
-	f = f.restarted(t, f.Recovery.Snapshot())
-	wantStatus(t, fuse.OK, f.fsync(file.Fh))
-	f.checkCluster(t, "f", "unsent")
 }
 
 // TestRestartKeepsCluster checks that a restarted daemon accepts only the cluster ID that the

@@ -98,9 +98,6 @@ var resendable = map[string]struct {
 	"symlink": {"d f=ab g n", func(s *resendFixture) fuse.Status {
 		return s.Symlink(nil, &s.in, "f", "n", &s.out.EntryOut)
 	}},
-	"link": {"d f=ab g n=ab", func(s *resendFixture) fuse.Status {
-		return s.Link(nil, &fuse.LinkIn{InHeader: s.in, Oldnodeid: s.file.NodeId}, "n", &s.out.EntryOut)
-	}},
 	"publish": {"d f=ab g n=tmp", func(s *resendFixture) fuse.Status {
 		return s.Link(nil, &fuse.LinkIn{InHeader: s.in, Oldnodeid: s.tmpfile.NodeId}, "n", &s.out.EntryOut)
 	}},

@@ -524,11 +524,11 @@ func lifeOfFile(dir string, content []byte) error {
 	}
 
 	_, err = f.Write(content)
-	if err := errors.Join(err, os.Rename(dir+"/a", dir+"/b"), f.Close(), os.Link(dir+"/b", dir+"/c")); err != nil {
+	if err := errors.Join(err, os.Rename(dir+"/a", dir+"/b"), f.Close()); err != nil {
 		return err
 	}
-	if got, err := os.ReadFile(dir + "/c"); err != nil || !bytes.Equal(got, content) {
+	if got, err := os.ReadFile(dir + "/b"); err != nil || !bytes.Equal(got, content) {
 		return fmt.Errorf("%s has %d other bytes: %w", dir, len(got), err)
 	}
-	return errors.Join(os.Remove(dir+"/c"), os.Remove(dir+"/b"), os.Remove(dir))
+	return errors.Join(os.Remove(dir+"/b"), os.Remove(dir))
 }

@@ -13,10 +13,11 @@ import (
 	"github.com/forebay/forebay/fuse/internal/identity"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 )
 
 // TestPublish checks that an O_TMPFILE file is invisible until it is linked, and then has its
-// content, owner and mode.
+// content, owner and mode. A second name is refused.
 func TestPublish(t *testing.T) {
 	c := cluster(t)
 	here, there := mount(t, c, Options{}), mount(t, c, Options{})
@@ -41,11 +42,35 @@ func TestPublish(t *testing.T) {
 		t.Errorf("the cluster has %+v: %v", s, err)
 	}
 
-	ok(t, publish("g"))
+	wantErr(t, "a second name", publish("g"), unix.EPERM)
 	writeString(t, f, " and more")
 	ok(t, f.Close())
 	checkContent(t, there+"/f", "whole and more")
-	checkContent(t, there+"/g", "whole and more")
+}
+
+// TestLinksAndTheStore checks that link(2) is refused for every type of file, and that a published
+// O_TMPFILE file reaches the under store.
+func TestLinksAndTheStore(t *testing.T) {
+	c, under := nodetest.Embedded(t)
+	point := mount(t, c, Options{})
+	writeFile(t, point+"/file", "text")
+	ok(t, os.Symlink("file", point+"/symlink"), unix.Mkfifo(point+"/fifo", 0o644))
+
+	for _, name := range []string{"file", "symlink", "fifo"} {
+		wantErr(t, name, unix.Link(point+"/"+name, point+"/second"), unix.EPERM)
+	}
+	if _, err := c.Stat(t.Context(), "/second"); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("the second name exists: %v", err)
+	}
+
+	f, err := os.OpenFile(point, os.O_RDWR|unix.O_TMPFILE, 0o644)
+	ok(t, err)
+	defer f.Close()
+
+	writeString(t, f, "whole")
+	ok(t, unix.Linkat(unix.AT_FDCWD, filepath.Join("/proc/self/fd", strconv.Itoa(int(f.Fd()))), unix.AT_FDCWD,
+		point+"/published", unix.AT_SYMLINK_FOLLOW))
+	checkContent(t, filepath.Join(under, "published"), "whole")
 }
 
 // TestPublishIntoRemovedDirectory checks that linking into a directory that another client has

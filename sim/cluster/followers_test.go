@@ -119,19 +119,18 @@ func TestLeaderOnlyReads(t *testing.T) {
 func TestFollowersMatchLeader(t *testing.T) {
 	b := newTestCluster(t, 1, Config{Masters: 3, Workers: 1, Settings: neverSyncing()})
 	b.step("make a tree", func(ctx context.Context) error {
-		err := errors.Join(
+		return errors.Join(
 			b.client.Mkdir(ctx, "/open"), b.client.Mkdir(ctx, "/open/below"),
 			b.client.Mkdir(ctx, "/closed", client.WithMode(0o700)),
 			b.client.WriteFile(ctx, "/closed/f", data(0), client.WithMode(0o600)),
 			b.client.SetXattr(ctx, "/closed/f", "user.secret", []byte("1"), client.XattrAny),
-			b.client.Symlink(ctx, "hard", "/open/soft"),
+			b.client.WriteFile(ctx, "/open/f", data(0), client.WithMode(0o600)),
+			b.client.Symlink(ctx, "f", "/open/soft"),
 		)
-		_, linked := b.client.Link(ctx, "/closed/f", "/open/hard")
-		return errors.Join(err, linked)
 	})
 
 	paths := []dfs.Path{
-		"/", "/open", "/open/below", "/open/hard", "/open/soft", "/open/absent", "/open/hard/below",
+		"/", "/open", "/open/below", "/open/f", "/open/soft", "/open/absent", "/open/f/below",
 		"/closed", "/closed/f",
 	}
 

@@ -314,13 +314,10 @@ func TestReplacementKeepsNoGrants(t *testing.T) {
 	})
 }
 
-// TestForgettingKeepsImplicitOwner checks a tree that an S3 client has made, with a hard link.
+// TestForgettingKeepsImplicitOwner checks a tree that an S3 client has made.
 func TestForgettingKeepsImplicitOwner(t *testing.T) {
 	onSharedStore(t, true, func(s *sharedStore) {
 		s.check(s.ann.WriteFile(s.ctx, "/m/d/f", []byte("x"), client.WithAtomic(), client.WithImplicitParents()))
-		_, err := s.ann.Link(s.ctx, "/m/d/f", "/m/d/link")
-		s.check(err)
-
 		s.check(s.ann.Remove(s.ctx, "/m/d", client.RemoveOptions{Recursive: true, CacheOnly: true}))
 		if owner := s.stat("/m/d/f").Owner; owner != "ann" {
 			s.Errorf("the file now belongs to %s", owner)

@@ -112,7 +112,7 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 func TestPersistStatusFollowsNames(t *testing.T) {
 	b := newTestCluster(t, 2, Config{Masters: 1, Workers: 2})
 	b.step("write", func(ctx context.Context) (err error) {
-		for _, p := range []dfs.Path{"/a/moved", "/a/removed", "/a/linked", "/ab/f"} {
+		for _, p := range []dfs.Path{"/a/moved", "/a/removed", "/a/kept", "/ab/f"} {
 			err = errors.Join(err,
 				b.client.WriteFile(ctx, string(p), data(0), client.WithParents(),
 					client.WithWriteType(dfs.WriteMustCache)))
@@ -128,14 +128,12 @@ func TestPersistStatusFollowsNames(t *testing.T) {
 	b.wantPersistStatus("sibling with the same prefix", b.client, "/a", [3]int{3})
 
 	b.step("change", func(ctx context.Context) error {
-		_, err := b.client.Link(ctx, "/a/linked", "/second")
-		return errors.Join(err, b.client.Rename(ctx, "/a/moved", "/ab/moved"),
+		return errors.Join(b.client.Rename(ctx, "/a/moved", "/ab/moved"),
 			b.client.Remove(ctx, "/a/removed", client.RemoveOptions{}))
 	})
 
 	b.wantPersistStatus("old directory", b.client, "/a", [3]int{1})
 	b.wantPersistStatus("new directory", b.client, "/ab", [3]int{2})
-	b.wantPersistStatus("through a hard link", b.client, "/second", [3]int{1})
 	b.wantPersistStatus("each once", b.client, "/", [3]int{3})
 }
 

@@ -46,9 +46,8 @@ func TestSnapshotRepositoryIsReserved(t *testing.T) {
 			through := client.WithWriteType(dfs.WriteThrough)
 			for _, rel := range []string{name, strings.ToUpper(name), name + ". ", "\u200c" + name, name + "/sub"} {
 				p := "/m/" + rel
-				_, linkErr := c.Link(ctx, "/m/d/f", p)
 				for i, err := range []error{
-					linkErr, c.Mkdir(ctx, p, through), c.Symlink(ctx, "d", p), c.WriteFile(ctx, p, nil, through),
+					c.Mkdir(ctx, p, through), c.Symlink(ctx, "d", p), c.WriteFile(ctx, p, nil, through),
 					c.WriteFile(ctx, p, nil, through, client.WithAtomic()), c.Rename(ctx, "/m/d", p),
 				} {
 					if _, absent := s.under.Peek(strings.TrimSuffix(rel, "/sub")); err == nil || absent == nil {

@@ -157,27 +157,18 @@ func TestSnapshotJobEntries(t *testing.T) {
 	r.step("write", func(ctx context.Context) error {
 		written := c.WriteFile(ctx, "/data/new/cached", data(1), client.WithWriteType(dfs.WriteMustCache),
 			client.WithParents())
-		_, linked := c.Link(ctx, "/data/new/cached", "/data/link")
 		_, opened := c.Create(ctx, "/data/open")
-		return errors.Join(written, linked, opened, c.Symlink(ctx, "../outside", "/data/leaves"),
-			c.Symlink(ctx, "../link", "/data/new/stays"), c.WriteFile(ctx, "/data/empty", nil),
+		return errors.Join(written, opened, c.Symlink(ctx, "../outside", "/data/leaves"),
+			c.Symlink(ctx, "../new/cached", "/data/new/stays"), c.WriteFile(ctx, "/data/empty", nil),
 			c.Mkdir(ctx, "/pending", client.WithWriteType(dfs.WriteMustCache)))
 	})
 
 	got := r.create("v1", admin.SnapshotOptions{Repository: "/pending"})
-	if got.Files != 6 || got.Skipped != 2 || len(got.Warnings) != 3 || got.Mode != "0444" {
+	if got.Files != 5 || got.Skipped != 2 || len(got.Warnings) != 3 || got.Mode != "0444" {
 		t.Errorf("snapshot = %+v", got)
 	}
 	r.wantDamage("v1")
 	r.wantContent("/data/.snapshot/v1/new/stays", data(1))
-
-	r.step("link", func(ctx context.Context) error {
-		_, err := c.Link(ctx, "/outside", "/data/foreign")
-		return err
-	})
-	r.wantFailure(r.start("v2", admin.SnapshotOptions{}), dfs.UnsupportedFeature, "--copy-to")
-	r.wantNoRepository()
-	r.create("v2", withCopies)
 }
 
 // TestSnapshotJobOfUser checks what a user who does not own the files may do.

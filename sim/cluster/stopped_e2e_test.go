@@ -3,12 +3,10 @@
 package cluster
 
 import (
-	"context"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/sim/store"
-	"github.com/forebay/forebay/system/client"
 )
 
 // TestStoppedRenameIsFollowed checks that a file keeps its attributes if the store has finished a
@@ -52,19 +50,5 @@ func TestStoppedRenameIsFollowed(t *testing.T) {
 				s.want(result, "ann 600 [kept]")
 			})
 		}
-
-		onStoppedChange(t, kind+" hard link", bucket, allStopCauses, func(s *stoppedChange) {
-			s.step("link", func(ctx context.Context) error {
-				_, err := s.client.Link(ctx, "/m/d/f", "/m/link")
-				return err
-			})
-			s.interrupt(func(ctx context.Context) error {
-				return s.client.Remove(ctx, "/m/d/f", client.RemoveOptions{})
-			})
-
-			s.move("d/f", "link")
-			s.start()
-			s.want("link", "ann 600 [kept]")
-		})
 	}
 }

@@ -12,7 +12,6 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/internal/clienttest"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -66,25 +65,14 @@ func namespaceCalls() []call {
 			&pb.Operation{
 				Kind: &pb.Operation_Rename{Rename: &pb.Rename{Source: "/a", Target: "/b", NoReplace: true}},
 			}, []string{"rename", "/a"}, false},
-		{"move", func(ctx context.Context, c *client.Client) error {
-			_, err := fuseclient.For(c).Move(ctx, "/a", "/b", true)
-			return err
-		},
-			&pb.Operation{
-				Kind: &pb.Operation_Rename{Rename: &pb.Rename{Source: "/a", Target: "/b", NoReplace: true}},
-			}, []string{"rename", "/a"}, false},
 		{"rename with WithIfVersion", func(ctx context.Context, c *client.Client) error {
 			return c.Rename(ctx, "/a", "/b", client.WithIfVersion(dfs.FileVersion{Inode: 5, Version: 2}))
 		}, &pb.Operation{
 			Kind: &pb.Operation_Rename{Rename: &pb.Rename{Source: "/a", Target: "/b", Inode: 5, Version: 2}},
 		}, []string{"rename", "/a"}, false},
-		{"link", func(ctx context.Context, c *client.Client) error { _, err := c.Link(ctx, "/a", "/b"); return err },
-			&pb.Operation{Kind: &pb.Operation_LinkFile{LinkFile: &pb.LinkFile{Source: "/a", Target: "/b"}}},
-			[]string{"link", "/a"}, false},
 		{"unlink a specific version", func(ctx context.Context, c *client.Client) error {
-			_, err := fuseclient.For(c).Unlink(ctx, "/a",
+			return c.Remove(ctx, "/a",
 				client.RemoveOptions{FileOnly: true, Only: dfs.FileVersion{Inode: 5, Version: 2}})
-			return err
 		}, remove(&pb.Remove{Path: "/a", File: true, Inode: 5, Version: 2}), []string{"remove", "/a"}, false},
 		{"remove", func(ctx context.Context, c *client.Client) error {
 			return c.Remove(ctx, "/a", client.RemoveOptions{})
@@ -274,46 +262,6 @@ func TestMissingStatus(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestRemainingLinks checks the statuses that Link, Unlink and Move return for hard-linked files.
-func TestRemainingLinks(t *testing.T) {
-	status := func(path string) *pb.FileStatus { return &pb.FileStatus{Id: 7, Path: path, Links: 2} }
-	for _, tt := range []struct {
-		name                   string
-		got                    *pb.Result
-		linked, unlinked, over dfs.Path // the expected paths; "" for no status
-	}{
-		{"no status", &pb.Result{FilesAffected: 1}, "", "", ""},
-		{"status at the requested path", &pb.Result{Status: status("/a")}, "/a", "", ""},
-		{"status at another hard link", &pb.Result{Status: status("/d/c")}, "/d/c", "/d/c", ""},
-		{"statuses of the moved and the replaced file",
-			&pb.Result{Status: status("/b"), Entries: []*pb.FileStatus{status("/d/c")}}, "/b", "/b", "/d/c"},
-	} {
-		script := clienttest.SessionsThen(func(context.Context, *pb.OperationBatch) (*pb.ResultBatch, error) {
-			return clienttest.Respond(proto.Clone(tt.got).(*pb.Result), nil)
-		})
-		client.InVirtualTime(t, client.Config{}, clienttest.Scripts{script}, func(
-			_ host.Host, c *client.Client, _ []*clienttest.FakeMaster,
-		) {
-			ctx := context.Background()
-			check := func(what string, s *dfs.FileStatus, err error, want dfs.Path) {
-				if what == "link" && want == "" { // Link fails if the response has no status.
-					clienttest.WantKind(t, err, dfs.Unknown)
-				} else if err != nil || (s != nil) != (want != "") ||
-					(s != nil && (s.Path != want || s.ID != 7 || s.Links != 2)) {
-					t.Errorf("%s: %s returned %+v, %v; want a status at %q", tt.name, what, s, err, want)
-				}
-			}
-
-			s, err := c.Link(ctx, "/x", "/a")
-			check("link", s, err, tt.linked)
-			s, err = fuseclient.For(c).Unlink(ctx, "/a", client.RemoveOptions{})
-			check("unlink", s, err, tt.unlinked)
-			s, err = fuseclient.For(c).Move(ctx, "/a", "/b", false)
-			check("move", s, err, tt.over)
-		})
-	}
 }
 
 // TestExistence checks that Exists returns false only for NotFound and NotDirectory, and an error

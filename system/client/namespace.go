@@ -199,19 +199,6 @@ func (c *Client) Mkdir(ctx context.Context, name string, opts ...MkdirOption) er
 	return err
 }
 
-// Link creates target as a hard link to source. It returns the file's status under its primary
-// link, which is the only one of its names that exists in the under store. It returns CrossMount if
-// source and target are in different under-store mounts, and PermissionDenied for a directory.
-func (c *Client) Link(ctx context.Context, source, target string) (*dfs.FileStatus, error) {
-	result, err := c.p.View.Mutate(ctx, "link", source, &pb.Operation{Kind: &pb.Operation_LinkFile{
-		LinkFile: &pb.LinkFile{Source: source, Target: target},
-	}}, session.Batched)
-	if err != nil {
-		return nil, err
-	}
-	return session.StatusOf(result, "link", clean(target))
-}
-
 // RemoveOptions controls Remove. The zero value removes a file or an empty directory.
 type RemoveOptions struct {
 	Recursive     bool // also remove a directory's contents

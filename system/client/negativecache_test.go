@@ -69,10 +69,6 @@ func testNegativeCache(t *testing.T) {
 		"rename": {func(cl *client.Client, dir, spare dfs.Path) error {
 			return cl.Rename(c.ctx, string(spare+"/new"), string(dir+"/new"))
 		}, true},
-		"link": {func(cl *client.Client, dir, spare dfs.Path) error {
-			_, err := cl.Link(c.ctx, string(spare+"/new"), string(dir+"/new"))
-			return err
-		}, true},
 		"parents": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new/below") }, false},
 		"the directory": {func(cl *client.Client, dir, spare dfs.Path) error {
 			return cl.Rename(c.ctx, string(spare), string(dir))

@@ -118,8 +118,7 @@ func WithOverwrite() CreateOption {
 // even missing parents, and the write neither waits for other writers nor disturbs them. Close
 // checks the path again and overwrites whatever file has it then, so the last writer to close wins.
 //
-// With ASYNC_THROUGH and MUST_CACHE the file keeps its attributes but gets a new ID, and a file
-// with hard links is overwritten as without this option.
+// With ASYNC_THROUGH and MUST_CACHE the file keeps its attributes but gets a new ID.
 func WithAtomic() CreateOption {
 	return option.Func(func(o *options) { o.Atomic = true })
 }

@@ -135,7 +135,7 @@ type FileStatus struct {
 	CachedBytes        int64  // bytes cached on workers; valid only if Located is set
 	CachedUncertain    bool   // a worker did not answer, so CachedBytes may be too low
 	Located            bool   // block locations were requested
-	Links              int    // number of hard links; 0 if the status did not come from a master
+	Links              int    // the POSIX link count, which is 1 for a file; 0 if it is not from a master
 	Unreadable         bool   // the caller may not read the content or extended attributes
 	// Token is the block token that the client shows to workers. It is opaque, may be empty, and
 	// works only for the principal that obtained the status.

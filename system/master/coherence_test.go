@@ -260,55 +260,6 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 	})
 }
 
-// TestLeasesWithHardLinks checks that a cache lease on a hard-linked file is invalidated by changes
-// through any link and by changes to the link count. Only the primary link, which holds the inode,
-// can be leased.
-func TestLeasesWithHardLinks(t *testing.T) {
-	for _, c := range []struct {
-		what   string
-		change *proto.Operation
-		broken bool
-	}{
-		{"chmod through the primary link", opMode("/d/f", 0o600, false), true},
-		{"chmod through a secondary link", opMode("/e/h", 0o600, false), true},
-		{"add a link", opLink("/e/h", "/e/i"), true},
-		{"remove a secondary link", opRemove("/e/h", false), true},
-		{"remove the primary link", opRemove("/d/f", false), true},
-		{"rename over a secondary link", opRename("/e/x", "/e/h"), true},
-		{"rename a secondary link", opRename("/e/h", "/e/i"), false},
-		{"mode of the primary link's directory", opMode("/d", 0o711, false), true},
-		{"another file", opMode("/e/x", 0o600, false), false},
-	} {
-		onVirtualTime(t, func(r *rig) {
-			r.createFiles([]string{"/d", "/e"}, "/d/f", "/e/x")
-			r.must(opLink("/d/f", "/e/g"))
-			r.must(opLink("/d/f", "/e/h"))
-			w := r.openStream(0)
-			w.renew(1)
-			w.mustLease("/d/f")
-			if w.leaseOn("/e/g") != 0 {
-				t.Errorf("%s: a secondary link got a lease", c.what)
-			}
-
-			answered := r.start(c.change)
-			if waits := !answered.IsSet(); waits != c.broken {
-				t.Errorf("%s: invalidated is %v, want %v", c.what, waits, c.broken)
-			} else if waits {
-				invalidation := w.receive()
-				if len(invalidation.Paths)+len(invalidation.Trees) == 0 {
-					t.Errorf("%s: the stream received %v", c.what, invalidation)
-				}
-				w.send(&proto.CallbackRequest{Acknowledged: invalidation.Number})
-				r.sleep(time.Millisecond)
-				if !answered.IsSet() {
-					t.Errorf("%s: the change is still blocked", c.what)
-				}
-			}
-			w.cancel()
-		})
-	}
-}
-
 // TestSilentCachingClient checks that an unresponsive client delays only one change, for the
 // duration of its lease, and then loses its stream and its cache leases.
 func TestSilentCachingClient(t *testing.T) {

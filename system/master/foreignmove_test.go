@@ -9,31 +9,6 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// TestHardLinkSparesForeignObject checks that removing a file's primary link, which moves the
-// file's under-store object to another link's path, does not replace an object that another program
-// has created at that path.
-func TestHardLinkSparesForeignObject(t *testing.T) {
-	testenv.Virtual(t, testHardLinkSparesForeignObject)
-}
-
-func testHardLinkSparesForeignObject(t *testing.T) {
-	r := newRig(t)
-	r.session = r.must(opSession(3)).Session
-	r.must(opMount("/m", "mem://a", false))
-	r.mustPut("/m/first", "THROUGH")
-	r.must(opLink("/m/first", "/m/second"))
-	r.mustStore("second", "theirs")
-	if _, err := r.do(opRemove("/m/first", false)); !dfs.IsKind(err, dfs.AlreadyExists) {
-		t.Errorf("remove the primary link: %v", err)
-	}
-
-	r.must(opRemove("/m/second", false)) // The error message advises removing this link first.
-	r.must(opRemove("/m/first", false))
-	if got, _ := r.stored("second"); got != "theirs" {
-		t.Errorf("the other program's object holds %q", got)
-	}
-}
-
 // TestRenamedOverwriteSparesForeignObject overwrites a persisted file in the cache only, and
 // renames the file with NoReplace. Another program then creates an object at the new path. The test
 // checks that removing the file does not delete that object.

@@ -319,7 +319,6 @@ func TestOperationsAgreeOnFreshness(t *testing.T) {
 		"persist": {Kind: &proto.Operation_Persist{Persist: &proto.Persist{Path: p}}},
 		"usage":   {Kind: &proto.Operation_GetUsage{GetUsage: &proto.GetUsage{Path: p}}},
 		"locate":  {Kind: &proto.Operation_LocateBlocks{LocateBlocks: &proto.LocateBlocks{Path: p}}},
-		"link":    {Kind: &proto.Operation_LinkFile{LinkFile: &proto.LinkFile{Source: p, Target: p + "2"}}},
 	} {
 		for _, interval := range []time.Duration{dfs.SyncAuto, dfs.SyncNever} {
 			withDataSet(t, 1, 1, interval, func(d *dataSet) {
@@ -347,7 +346,7 @@ func TestTakenNamesAreSynced(t *testing.T) {
 	mkdir.GetMakeDirectory().Recursive = false
 
 	for name, request := range map[string]*proto.Operation{
-		"create": opCreate(taken, dfs.WriteThrough), "mkdir": mkdir, "rename": rename, "link": opLink(source, taken),
+		"create": opCreate(taken, dfs.WriteThrough), "mkdir": mkdir, "rename": rename,
 	} {
 		withDataSet(t, 1, 2, 0, func(d *dataSet) {
 			d.load()

@@ -306,12 +306,8 @@ func (r *rig) run(verb string, a []string) (string, error) {
 		}
 
 		s := res.Status
-		answer := fmt.Sprintf("version=%d length=%d %v ufs=%q",
-			s.Version, s.Length, dfs.PersistState(s.Persist), s.UfsPath)
-		if s.Links > 0 {
-			answer += fmt.Sprintf(" links=%d", s.Links)
-		}
-		return answer, nil
+		return fmt.Sprintf("version=%d length=%d %v ufs=%q",
+			s.Version, s.Length, dfs.PersistState(s.Persist), s.UfsPath), nil
 	case "ls", "ls-now":
 		op := opList(a[0])
 		if verb == "ls-now" {
@@ -353,8 +349,6 @@ func (r *rig) mutate(verb string, a []string) (string, error) {
 		op.GetMakeDirectory().MustCache = true
 	case "mv":
 		op = opRename(a[0], a[1])
-	case "ln":
-		op = &proto.Operation{Kind: &proto.Operation_LinkFile{LinkFile: &proto.LinkFile{Source: a[0], Target: a[1]}}}
 	case "rm":
 		op = opRemove(a[0], a[1] == "-r" || a[1] == "-rf")
 		op.GetRemove().Force = a[1] == "-rf"

@@ -55,24 +55,18 @@ func TestLargeListing(t *testing.T) { testenv.Virtual(t, testLargeListing) }
 func testLargeListing(t *testing.T) {
 	_, cl := start(t, 1, 1)
 	ctx := t.Context()
-	err := cl.WriteFile(ctx, "/d/f", nil, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
-	if err != nil {
-		t.Fatal(err)
-	}
 
-	want := []string{"/d/f"}
+	var want []string
 	for i := range 80 {
-		name := fmt.Sprintf("/d/link-%02d", i)
-		if _, err := cl.Link(ctx, "/d/f", name); err != nil {
+		name := fmt.Sprintf("/d/f-%02d", i)
+		err := cl.WriteFile(ctx, name, nil, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
+		for j := 0; j < 4 && err == nil; j++ {
+			err = cl.SetXattr(ctx, name, fmt.Sprint("user.", j), make([]byte, 60<<10), client.XattrAny)
+		}
+		if err != nil {
 			t.Fatal(err)
 		}
 		want = append(want, name)
-	}
-
-	for i := range 4 {
-		if err := cl.SetXattr(ctx, "/d/f", fmt.Sprint("user.", i), make([]byte, 60<<10), client.XattrAny); err != nil {
-			t.Fatal(err)
-		}
 	}
 
 	var got []string

@@ -584,7 +584,7 @@ type FileStatus struct {
 	CachedUncertain    bool                   `protobuf:"varint,42,opt,name=cached_uncertain,json=cachedUncertain,proto3" json:"cached_uncertain,omitempty"` // a worker did not answer, so cached_bytes may be too low
 	Unreadable         bool                   `protobuf:"varint,25,opt,name=unreadable,proto3" json:"unreadable,omitempty"`                                  // the caller may not read the content or the user's extended attributes
 	AccessTime         int64                  `protobuf:"varint,27,opt,name=access_time,json=accessTime,proto3" json:"access_time,omitempty"`                // 0 unless requested
-	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                            // the link count; 0 for a file that never had a hard link
+	Links              uint32                 `protobuf:"varint,28,opt,name=links,proto3" json:"links,omitempty"`                                            // a directory's POSIX link count; 0 for other entries
 	ChangeTime         int64                  `protobuf:"varint,29,opt,name=change_time,json=changeTime,proto3" json:"change_time,omitempty"`                // 0 if the attributes never changed
 	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                                           // the target of a symbolic link, or the description of a special file
 	// The block token for FileRef.token. In the result of CreateFile it permits writing, and

@@ -808,7 +808,6 @@ type Operation struct {
 	//	*Operation_AbandonFile
 	//	*Operation_ChangeMount
 	//	*Operation_LockFile
-	//	*Operation_LinkFile
 	//	*Operation_SetQuota
 	//	*Operation_PutRecord
 	//	*Operation_SetShare
@@ -1166,15 +1165,6 @@ func (x *Operation) GetLockFile() *LockFile {
 	return nil
 }
 
-func (x *Operation) GetLinkFile() *LinkFile {
-	if x != nil {
-		if x, ok := x.Kind.(*Operation_LinkFile); ok {
-			return x.LinkFile
-		}
-	}
-	return nil
-}
-
 func (x *Operation) GetSetQuota() *SetQuota {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_SetQuota); ok {
@@ -1438,10 +1428,6 @@ type Operation_LockFile struct {
 	LockFile *LockFile `protobuf:"bytes,44,opt,name=lock_file,json=lockFile,proto3,oneof"`
 }
 
-type Operation_LinkFile struct {
-	LinkFile *LinkFile `protobuf:"bytes,45,opt,name=link_file,json=linkFile,proto3,oneof"`
-}
-
 type Operation_SetQuota struct {
 	SetQuota *SetQuota `protobuf:"bytes,46,opt,name=set_quota,json=setQuota,proto3,oneof"`
 }
@@ -1563,8 +1549,6 @@ func (*Operation_AbandonFile) isOperation_Kind() {}
 func (*Operation_ChangeMount) isOperation_Kind() {}
 
 func (*Operation_LockFile) isOperation_Kind() {}
-
-func (*Operation_LinkFile) isOperation_Kind() {}
 
 func (*Operation_SetQuota) isOperation_Kind() {}
 
@@ -4640,8 +4624,7 @@ type CreateFile struct {
 	IfVersion  uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
 	NoTakeover bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
 	// Show nothing until CompleteFile, which checks path and the conditions again, and may return
-	// another inode and version. Any number of such writes can be open for a path. It is ignored for
-	// a file with hard links, unless the write is a write-through.
+	// another inode and version. Any number of such writes can be open for a path.
 	Atomic          bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	ImplicitParents bool `protobuf:"varint,19,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // the parents that recursive creates may be pruned; see Remove.prune
 	unknownFields   protoimpl.UnknownFields
@@ -5165,59 +5148,6 @@ func (x *Rename) GetIfTargetParent() uint64 {
 	return 0
 }
 
-// LinkFile creates a hard link. source may be any link to the file.
-type LinkFile struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Source        string                 `protobuf:"bytes,1,opt,name=source,proto3" json:"source,omitempty"`
-	Target        string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"` // must not exist
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LinkFile) Reset() {
-	*x = LinkFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LinkFile) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LinkFile) ProtoMessage() {}
-
-func (x *LinkFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LinkFile.ProtoReflect.Descriptor instead.
-func (*LinkFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{54}
-}
-
-func (x *LinkFile) GetSource() string {
-	if x != nil {
-		return x.Source
-	}
-	return ""
-}
-
-func (x *LinkFile) GetTarget() string {
-	if x != nil {
-		return x.Target
-	}
-	return ""
-}
-
 type Remove struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Path      string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -5242,7 +5172,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5254,7 +5184,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5267,7 +5197,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{55}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Remove) GetPath() string {
@@ -5360,7 +5290,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5372,7 +5302,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5385,7 +5315,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{56}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -5480,7 +5410,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5492,7 +5422,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5505,7 +5435,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{57}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -5578,7 +5508,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5590,7 +5520,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5603,7 +5533,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{58}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -5659,7 +5589,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +5601,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +5614,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetTags) GetPath() string {
@@ -5715,7 +5645,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5657,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +5670,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -5796,7 +5726,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5808,7 +5738,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5821,7 +5751,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -5859,7 +5789,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5871,7 +5801,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5884,7 +5814,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -5932,7 +5862,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +5874,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +5887,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -6013,7 +5943,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6025,7 +5955,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6038,7 +5968,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Free) GetPath() string {
@@ -6065,7 +5995,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6077,7 +6007,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6090,7 +6020,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Persist) GetPath() string {
@@ -6116,7 +6046,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6128,7 +6058,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6141,7 +6071,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Load) GetPath() string {
@@ -6205,7 +6135,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6147,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6230,7 +6160,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *LockFile) GetPath() string {
@@ -6283,7 +6213,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6295,7 +6225,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6308,7 +6238,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -6362,7 +6292,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6374,7 +6304,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6387,7 +6317,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -6410,7 +6340,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6422,7 +6352,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6435,7 +6365,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{70}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -6469,7 +6399,7 @@ type SnapshotFiles_Chunk struct {
 
 func (x *SnapshotFiles_Chunk) Reset() {
 	*x = SnapshotFiles_Chunk{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6481,7 +6411,7 @@ func (x *SnapshotFiles_Chunk) String() string {
 func (*SnapshotFiles_Chunk) ProtoMessage() {}
 
 func (x *SnapshotFiles_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +6501,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xe0\x16\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xab\x16\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
 	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x12\x1b\n" +
@@ -6619,7 +6549,6 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\fabandon_file\x18* \x01(\v2\x17.forebay.v1.AbandonFileH\x00R\vabandonFile\x12<\n" +
 	"\fchange_mount\x18+ \x01(\v2\x17.forebay.v1.ChangeMountH\x00R\vchangeMount\x123\n" +
 	"\tlock_file\x18, \x01(\v2\x14.forebay.v1.LockFileH\x00R\blockFile\x123\n" +
-	"\tlink_file\x18- \x01(\v2\x14.forebay.v1.LinkFileH\x00R\blinkFile\x123\n" +
 	"\tset_quota\x18. \x01(\v2\x14.forebay.v1.SetQuotaH\x00R\bsetQuota\x126\n" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecord\x123\n" +
@@ -6955,10 +6884,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x05 \x01(\rR\aversion\x12(\n" +
 	"\x10if_source_parent\x18\x06 \x01(\x04R\x0eifSourceParent\x12(\n" +
-	"\x10if_target_parent\x18\a \x01(\x04R\x0eifTargetParent\":\n" +
-	"\bLinkFile\x12\x16\n" +
-	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\tR\x06target\"\x92\x02\n" +
+	"\x10if_target_parent\x18\a \x01(\x04R\x0eifTargetParent\"\x92\x02\n" +
 	"\x06Remove\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x1d\n" +
@@ -7118,7 +7044,7 @@ func file_forebay_v1_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 76)
+var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_forebay_v1_metadata_proto_goTypes = []any{
 	(Consistency)(0),            // 0: forebay.v1.Consistency
 	(RecordKind)(0),             // 1: forebay.v1.RecordKind
@@ -7177,62 +7103,61 @@ var file_forebay_v1_metadata_proto_goTypes = []any{
 	(*AbandonFile)(nil),         // 54: forebay.v1.AbandonFile
 	(*MakeDirectory)(nil),       // 55: forebay.v1.MakeDirectory
 	(*Rename)(nil),              // 56: forebay.v1.Rename
-	(*LinkFile)(nil),            // 57: forebay.v1.LinkFile
-	(*Remove)(nil),              // 58: forebay.v1.Remove
-	(*SetAttribute)(nil),        // 59: forebay.v1.SetAttribute
-	(*SetXattr)(nil),            // 60: forebay.v1.SetXattr
-	(*LoadProperties)(nil),      // 61: forebay.v1.LoadProperties
-	(*SetTags)(nil),             // 62: forebay.v1.SetTags
-	(*MountUfs)(nil),            // 63: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),          // 64: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),         // 65: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),         // 66: forebay.v1.MountUpdate
-	(*Free)(nil),                // 67: forebay.v1.Free
-	(*Persist)(nil),             // 68: forebay.v1.Persist
-	(*Load)(nil),                // 69: forebay.v1.Load
-	(*LockFile)(nil),            // 70: forebay.v1.LockFile
-	(*FileLock)(nil),            // 71: forebay.v1.FileLock
-	(*ListLocks)(nil),           // 72: forebay.v1.ListLocks
-	(*HeldLock)(nil),            // 73: forebay.v1.HeldLock
-	(*SnapshotFiles_Chunk)(nil), // 74: forebay.v1.SnapshotFiles.Chunk
-	nil,                         // 75: forebay.v1.CompleteFile.XattrsEntry
-	nil,                         // 76: forebay.v1.SetTags.TagsEntry
-	nil,                         // 77: forebay.v1.MountUfs.OptionsEntry
-	nil,                         // 78: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),               // 79: forebay.v1.Error
-	(*Identity)(nil),            // 80: forebay.v1.Identity
-	(*Cluster)(nil),             // 81: forebay.v1.Cluster
-	(*FileStatus)(nil),          // 82: forebay.v1.FileStatus
-	(*Mount)(nil),               // 83: forebay.v1.Mount
-	(*WorkerInfo)(nil),          // 84: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),          // 85: forebay.v1.Unmappable
-	(*SnapshotGrant)(nil),       // 86: forebay.v1.SnapshotGrant
-	(*DatasetSnapshot)(nil),     // 87: forebay.v1.DatasetSnapshot
-	(*FileRef)(nil),             // 88: forebay.v1.FileRef
-	(*WriteHeader)(nil),         // 89: forebay.v1.WriteHeader
-	(WriteType)(0),              // 90: forebay.v1.WriteType
-	(*ShareUsage)(nil),          // 91: forebay.v1.ShareUsage
-	(*FileAccess)(nil),          // 92: forebay.v1.FileAccess
-	(*PreparedWrite)(nil),       // 93: forebay.v1.PreparedWrite
-	(*ManifestRef)(nil),         // 94: forebay.v1.ManifestRef
+	(*Remove)(nil),              // 57: forebay.v1.Remove
+	(*SetAttribute)(nil),        // 58: forebay.v1.SetAttribute
+	(*SetXattr)(nil),            // 59: forebay.v1.SetXattr
+	(*LoadProperties)(nil),      // 60: forebay.v1.LoadProperties
+	(*SetTags)(nil),             // 61: forebay.v1.SetTags
+	(*MountUfs)(nil),            // 62: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),          // 63: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),         // 64: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),         // 65: forebay.v1.MountUpdate
+	(*Free)(nil),                // 66: forebay.v1.Free
+	(*Persist)(nil),             // 67: forebay.v1.Persist
+	(*Load)(nil),                // 68: forebay.v1.Load
+	(*LockFile)(nil),            // 69: forebay.v1.LockFile
+	(*FileLock)(nil),            // 70: forebay.v1.FileLock
+	(*ListLocks)(nil),           // 71: forebay.v1.ListLocks
+	(*HeldLock)(nil),            // 72: forebay.v1.HeldLock
+	(*SnapshotFiles_Chunk)(nil), // 73: forebay.v1.SnapshotFiles.Chunk
+	nil,                         // 74: forebay.v1.CompleteFile.XattrsEntry
+	nil,                         // 75: forebay.v1.SetTags.TagsEntry
+	nil,                         // 76: forebay.v1.MountUfs.OptionsEntry
+	nil,                         // 77: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),               // 78: forebay.v1.Error
+	(*Identity)(nil),            // 79: forebay.v1.Identity
+	(*Cluster)(nil),             // 80: forebay.v1.Cluster
+	(*FileStatus)(nil),          // 81: forebay.v1.FileStatus
+	(*Mount)(nil),               // 82: forebay.v1.Mount
+	(*WorkerInfo)(nil),          // 83: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),          // 84: forebay.v1.Unmappable
+	(*SnapshotGrant)(nil),       // 85: forebay.v1.SnapshotGrant
+	(*DatasetSnapshot)(nil),     // 86: forebay.v1.DatasetSnapshot
+	(*FileRef)(nil),             // 87: forebay.v1.FileRef
+	(*WriteHeader)(nil),         // 88: forebay.v1.WriteHeader
+	(WriteType)(0),              // 89: forebay.v1.WriteType
+	(*ShareUsage)(nil),          // 90: forebay.v1.ShareUsage
+	(*FileAccess)(nil),          // 91: forebay.v1.FileAccess
+	(*PreparedWrite)(nil),       // 92: forebay.v1.PreparedWrite
+	(*ManifestRef)(nil),         // 93: forebay.v1.ManifestRef
 }
 var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	4,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	79,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	80,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	78,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	79,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	10,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,   // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	81,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	80,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	11,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	79,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	81,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	78,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	80,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
 	41,  // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
 	40,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
 	42,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
 	44,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
 	46,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
 	47,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	72,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	71,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
 	43,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	33,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
 	34,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
@@ -7247,100 +7172,99 @@ var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	53,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
 	55,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
 	56,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	58,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	59,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	60,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	63,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	64,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	67,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	68,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	69,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	57,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	58,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	59,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	62,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	63,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	66,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	67,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	68,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
 	54,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	65,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	70,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	57,  // 41: forebay.v1.Operation.link_file:type_name -> forebay.v1.LinkFile
-	35,  // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	27,  // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	38,  // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	61,  // 45: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	62,  // 46: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	29,  // 47: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	30,  // 48: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	31,  // 49: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	12,  // 50: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
-	13,  // 51: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
-	14,  // 52: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
-	15,  // 53: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
-	17,  // 54: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
-	18,  // 55: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
-	19,  // 56: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
-	79,  // 57: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	82,  // 58: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	82,  // 59: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	45,  // 60: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	83,  // 61: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	84,  // 62: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	73,  // 63: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	39,  // 64: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	85,  // 65: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	32,  // 66: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	79,  // 67: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	26,  // 68: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	21,  // 69: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	36,  // 70: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	20,  // 71: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	86,  // 72: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
-	87,  // 73: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
-	87,  // 74: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	88,  // 75: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
-	74,  // 76: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
-	16,  // 77: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	16,  // 78: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	88,  // 79: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
-	88,  // 80: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	22,  // 81: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	89,  // 82: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	49,  // 83: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	88,  // 84: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	90,  // 85: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	88,  // 86: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	89,  // 87: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,   // 88: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	26,  // 89: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,   // 90: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	80,  // 91: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	91,  // 92: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	2,   // 93: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
-	92,  // 94: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	49,  // 95: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	90,  // 96: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	93,  // 97: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	45,  // 98: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	90,  // 99: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	75,  // 100: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	88,  // 101: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
-	76,  // 102: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	77,  // 103: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	66,  // 104: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	78,  // 105: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	71,  // 106: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	71,  // 107: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	94,  // 108: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
-	8,   // 109: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	8,   // 110: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	3,   // 111: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	6,   // 112: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	6,   // 113: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	9,   // 114: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	9,   // 115: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	5,   // 116: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	7,   // 117: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	7,   // 118: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	114, // [114:119] is the sub-list for method output_type
-	109, // [109:114] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	64,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	69,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	35,  // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	27,  // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	38,  // 43: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	60,  // 44: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	61,  // 45: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	29,  // 46: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	30,  // 47: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	31,  // 48: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	12,  // 49: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
+	13,  // 50: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
+	14,  // 51: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
+	15,  // 52: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
+	17,  // 53: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
+	18,  // 54: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
+	19,  // 55: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
+	78,  // 56: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	81,  // 57: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	81,  // 58: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	45,  // 59: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	82,  // 60: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	83,  // 61: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	72,  // 62: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	39,  // 63: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	84,  // 64: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	32,  // 65: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	78,  // 66: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	26,  // 67: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	21,  // 68: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	36,  // 69: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	20,  // 70: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	85,  // 71: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
+	86,  // 72: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
+	86,  // 73: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	87,  // 74: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
+	73,  // 75: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
+	16,  // 76: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	16,  // 77: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	87,  // 78: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
+	87,  // 79: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	22,  // 80: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	88,  // 81: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	49,  // 82: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	87,  // 83: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	89,  // 84: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	87,  // 85: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	88,  // 86: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,   // 87: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	26,  // 88: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,   // 89: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	79,  // 90: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	90,  // 91: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,   // 92: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	91,  // 93: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	49,  // 94: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	89,  // 95: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	92,  // 96: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	45,  // 97: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	89,  // 98: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	74,  // 99: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	87,  // 100: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
+	75,  // 101: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	76,  // 102: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	65,  // 103: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	77,  // 104: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	70,  // 105: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	70,  // 106: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	93,  // 107: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
+	8,   // 108: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	8,   // 109: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	3,   // 110: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	6,   // 111: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	6,   // 112: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	9,   // 113: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	9,   // 114: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	5,   // 115: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	7,   // 116: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	7,   // 117: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	113, // [113:118] is the sub-list for method output_type
+	108, // [108:113] is the sub-list for method input_type
+	108, // [108:108] is the sub-list for extension type_name
+	108, // [108:108] is the sub-list for extension extendee
+	0,   // [0:108] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_metadata_proto_init() }
@@ -7383,7 +7307,6 @@ func file_forebay_v1_metadata_proto_init() {
 		(*Operation_AbandonFile)(nil),
 		(*Operation_ChangeMount)(nil),
 		(*Operation_LockFile)(nil),
-		(*Operation_LinkFile)(nil),
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
 		(*Operation_SetShare)(nil),
@@ -7404,15 +7327,15 @@ func file_forebay_v1_metadata_proto_init() {
 	file_forebay_v1_metadata_proto_msgTypes[32].OneofWrappers = []any{}
 	file_forebay_v1_metadata_proto_msgTypes[35].OneofWrappers = []any{}
 	file_forebay_v1_metadata_proto_msgTypes[50].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[56].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[63].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[55].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[62].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_metadata_proto_rawDesc), len(file_forebay_v1_metadata_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   76,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -41,7 +41,6 @@ func testQuotas(t *testing.T) {
 		{line: "fs put -f - AT/q/old", in: "12345678901", code: exitNoSpace, errs: "quota"},
 		{line: "fs put -f - AT/q/new", in: "1234567", code: exitNoSpace, errs: "quota"},
 		{line: "fs put -f - AT/q/new", in: "1"}, {line: "fs cat AT/q/new", out: "1"}, {line: "fs rm AT/q/new"},
-		{line: "fs ln AT/big AT/q/big", code: exitWrongState, errs: "quota"},
 		{line: "--user eve fs rm --cache-only AT/q/old", code: exitPermission, errs: "quota"},
 		{line: "fs mv AT/big AT/q/big", code: exitNoSpace, errs: "quota"},
 		{line: "fs du --sync AT/q", has: countText(1, 1, "AT/q")}, {line: "fs du --json AT/q", has: `"bytes":4,`},

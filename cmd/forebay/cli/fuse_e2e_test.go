@@ -117,7 +117,7 @@ func TestQuotaOnMount(t *testing.T) {
 
 	for what, err := range map[string]error{
 		"create": os.WriteFile(point+"/g", nil, 0o644), "mkdir": os.Mkdir(point+"/e", 0o755),
-		"symlink": os.Symlink("f", point+"/s"), "link": os.Link(point+"/f", point+"/l"),
+		"symlink": os.Symlink("f", point+"/s"),
 	} {
 		if !errors.Is(err, syscall.EDQUOT) {
 			t.Errorf("%s: %v", what, err)

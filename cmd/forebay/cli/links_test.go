@@ -142,28 +142,15 @@ func testPlantedLinks(t *testing.T) {
 	})
 }
 
-// TestHardLinks checks that ln behaves like ln(1) and that all links refer to the same file.
-func TestHardLinks(t *testing.T) { testenv.Virtual(t, testHardLinks) }
+// TestLn checks that ln creates symbolic links, and refuses hard links.
+func TestLn(t *testing.T) { testenv.Virtual(t, testLn) }
 
-func testHardLinks(t *testing.T) {
+func testLn(t *testing.T) {
 	s, dir := newShellWithDir(t)
 	s.play(dir, "", []step{
-		{line: "fs mkdir AT/d"}, {line: "fs put - AT/f", in: "content"},
-		{line: "fs stat --json AT/f", has: `"links": 1`},
-		{line: "fs ln AT/f AT/g"}, {line: "fs ln AT/g AT/d"}, // links into the directory under the same name
-		{line: "fs stat --json AT/d/g", has: `"links": 3`}, {line: "fs stat --json AT/f", has: `"links": 3`},
-		{line: "fs cat AT/d/g", out: "content"},
-		{line: "fs put -f - AT/g", in: "another"}, {line: "fs cat AT/f", out: "another"},
-		{line: "fs cat AT/d/g", out: "another"},
-		{line: "fs ln AT/f AT/g", code: exitExists, errs: "remove it first"},
-		{line: "fs ln AT/d AT/e", code: exitPermission, errs: "symbolic link"},
-		{line: "fs ln AT/none AT/e", code: exitNotFound, errs: "none"},
-		{line: "fs ln AT/f AT/no/where", code: exitNotFound, errs: "no"},
-		{line: "fs ln AT/f", code: exitUsage, errs: "arg"},
-		{line: "fs ln relative AT/e", code: exitUsage, errs: "relative"},
-		{line: "fs rm AT/f"}, {line: "fs cat AT/g", out: "another"}, {line: "fs stat --json AT/g", has: `"links": 2`},
-		{line: "fs mv AT/g AT/h"}, {line: "fs rm AT/d/g"}, {line: "fs cat AT/h", out: "another"},
-		{line: "fs stat --json AT/h", has: `"links": 1`},
+		{line: "fs put - AT/h", in: "another"},
+		{line: "fs ln AT/h AT/s", code: exitUsage, errs: "hard links are not supported"},
+		{line: "fs ln -s AT/h", code: exitUsage, errs: "arg"},
 
 		{line: "fs ln -s h AT/s"}, {line: "fs ls -d AT/s", has: dir + "/s -> h\n"},
 		{line: "fs cat AT/s", out: "another"},

@@ -125,7 +125,7 @@ func testUnseenEntriesSurvive(t *testing.T) {
 		"1m": {
 			"fs put - AT/X", "fs put -w ASYNC_THROUGH - AT/X", "fs cp AT/ours AT/X", "fs mv AT/ours AT/X",
 			"fs mv AT/cached AT/X",
-			"fs ln -s ours AT/X", "fs ln AT/ours AT/X", "fs mkdir AT/X",
+			"fs ln -s ours AT/X", "fs mkdir AT/X",
 		},
 		"never": {"fs put - AT/X", "fs put -w THROUGH - AT/X", "fs mv AT/ours AT/X", "fs ln -s ours AT/X"},
 	} {

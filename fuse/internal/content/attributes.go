@@ -61,8 +61,8 @@ func (f *File) refreshAttributesLocked(s *dfs.FileStatus) {
 	}
 }
 
-// withAttributes returns a copy of own with the path, mode, ownership, extended attributes, link
-// count and ctime of s.
+// withAttributes returns a copy of own with the path, mode, ownership, extended attributes and
+// ctime of s.
 func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
 	both := *own
 	both.Path = s.Path
@@ -70,7 +70,6 @@ func withAttributes(own, s *dfs.FileStatus) *dfs.FileStatus {
 	both.Owner = s.Owner
 	both.Group = s.Group
 	both.Xattr = s.Xattr
-	both.Links = s.Links
 	both.ChangeTime = s.ChangeTime
 	return &both
 }
@@ -167,19 +166,6 @@ func (f *File) SetAttributes(a client.Attributes) {
 func assign[T any](to, from *T) {
 	if from != nil {
 		*to = *from
-	}
-}
-
-// SetLinkCount records the link count in s, if s describes this file.
-func (f *File) SetLinkCount(s *dfs.FileStatus) {
-	f.lock()
-	defer f.unlock()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	if f.status != nil && f.status.ID == s.ID {
-		f.status = new(*f.status)
-		f.status.Links = s.Links
 	}
 }
 

@@ -71,7 +71,7 @@ func (f *File) removePlaceholder() {
 	defer cancel()
 
 	s, err := o.base.Current(ctx)
-	if err != nil || !isPlaceholder(s) || s.Links > 1 {
+	if err != nil || !isPlaceholder(s) {
 		return
 	}
 

@@ -166,13 +166,6 @@ func (fs *FS) setInCluster(caller fuse.Caller, n *inode.Node, a client.Attribute
 	}
 
 	err = c.SetAttr(ctx, string(path), a)
-	for (dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.Stale)) && fs.Inodes.TryNextLink(n) {
-		path, err = fs.Inodes.Path(n)
-		if err == nil {
-			err = c.SetAttr(ctx, string(path), a)
-		}
-	}
-
 	if !dfs.IsKind(err, dfs.PermissionDenied) || !fs.AllowOther {
 		return err
 	}

@@ -35,7 +35,6 @@ type Config struct {
 	BackingFiles content.BackingFiles // nil without passthrough
 	Disconnected <-chan struct{}      // closed when the kernel ends the connection
 	NoSymlinks   bool
-	NoHardLinks  bool
 	NoXattrs     bool
 	MinModes     *ufs.Modes // see fuse.Options
 	ReadOnly     bool
@@ -52,7 +51,6 @@ type FS struct {
 	refused      refusals
 	disconnected <-chan struct{}
 	noSymlinks   bool
-	noHardLinks  bool
 	noXattrs     bool
 	minModes     *ufs.Modes
 	readOnly     bool
@@ -66,15 +64,15 @@ func New(cfg Config) *FS {
 		Staging: cfg.Staging, BackingFiles: cfg.BackingFiles, CanMapDirect: cfg.CanMapDirect,
 	})
 	nodes := &nodes{files: files, ttl: cfg.TTL}
-	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true, ShareHardLinks: true})
+	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true})
 	files.Inodes = base.Inodes
 	files.Handles = base.Handles
 	nodes.base = base
 
 	return &FS{
 		FS: base, Files: files, nodes: nodes, disconnected: cfg.Disconnected,
-		noSymlinks: cfg.NoSymlinks, noHardLinks: cfg.NoHardLinks,
-		noXattrs: cfg.NoXattrs, minModes: cfg.MinModes, readOnly: cfg.ReadOnly, localLocks: cfg.LocalLocks,
+		noSymlinks: cfg.NoSymlinks,
+		noXattrs:   cfg.NoXattrs, minModes: cfg.MinModes, readOnly: cfg.ReadOnly, localLocks: cfg.LocalLocks,
 	}
 }
 
@@ -181,11 +179,6 @@ func (p *nodes) clusterStatusOr(
 	if known != nil && s == known {
 		return known, false, nil
 	}
-	if dfs.IsKind(err, dfs.PermissionDenied) && inodes.HasHardLinks(n) {
-		// The caller may have reached the file through another hard link and lack access to this
-		// path. Retry as the mount's own user.
-		s, err = p.files.Client.Stat(ctx, string(path))
-	}
 
 	notFound := dfs.IsKind(err, dfs.NotFound)
 	switch {
@@ -193,7 +186,7 @@ func (p *nodes) clusterStatusOr(
 		return f.BaseStatus(), false, nil
 	case n.ID == inode.RootID, !notFound && (err != nil || inodes.InodeOf(n) == s.ID):
 		return s, false, err
-	case dirty != nil && inodes.SettledPath(n) != path, inodes.TryNextLink(n):
+	case dirty != nil && inodes.SettledPath(n) != path:
 		return p.clusterStatusOr(caller, n, known)
 	}
 

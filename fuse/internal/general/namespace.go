@@ -119,7 +119,8 @@ func (fs *FS) Symlink(_ <-chan struct{}, header *fuse.InHeader, target, name str
 	return fs.replyCreated(header, name, nil, 0, err, out)
 }
 
-// Link creates a hard link, or gives an O_TMPFILE file its first name.
+// Link gives an O_TMPFILE file its name. It refuses a second name, which an under store cannot
+// hold.
 func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	n := fs.Inodes.Get(in.Oldnodeid)
 	if n == nil {
@@ -128,7 +129,7 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	if fs.Inodes.IsVirtual(n) {
 		return fuse.EROFS
 	}
-	if fs.noHardLinks && !fs.Inodes.IsTemporary(n) {
+	if !fs.Inodes.IsTemporary(n) {
 		return fuse.EPERM
 	}
 
@@ -139,39 +140,10 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 
 	c := fs.Callers.Client(in.Caller)
 	f := content.Of(n)
-	at := inode.Dentry{Parent: in.NodeId, Name: name}
-	if fs.Inodes.IsTemporary(n) {
-		if err := publishOnce(c, &in.InHeader, f, path); err != nil {
-			return fs.Errno(err)
-		}
-		fs.Inodes.LinkTemporary(n, at, f.LastStatus().ID)
-	} else {
-		from, err := fs.Inodes.Path(n)
-		if err != nil {
-			return fs.Errno(err)
-		}
-
-		generation := fs.Inodes.Generation()
-		s, err := c.Link(context.Background(), string(from), string(path))
-		if err != nil {
-			s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {
-				return s.ID == fs.Inodes.InodeOf(n)
-			})
-		}
-
-		if dfs.IsKind(err, dfs.NoSpace) {
-			return fuse.Status(syscall.EMLINK)
-		}
-		if err != nil {
-			return fs.Errno(err)
-		}
-		if s.ID != fs.Inodes.InodeOf(n) { // Another client has replaced the source, and the link is to its file.
-			return fs.replyCreated(&in.InHeader, name, s, generation, nil, out)
-		}
-
-		fs.Inodes.Link(n, at)
-		f.SetLinkCount(s)
+	if err := publishOnce(c, &in.InHeader, f, path); err != nil {
+		return fs.Errno(err)
 	}
+	fs.Inodes.LinkTemporary(n, inode.Dentry{Parent: in.NodeId, Name: name}, f.LastStatus().ID)
 
 	fs.Inodes.Touch(n, nil)
 	s, _, err := fs.nodes.Status(in.Caller, n)
@@ -218,16 +190,14 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 	// report another client's removal.
 	defer fs.Inodes.BeginRename(at)()
 
-	remaining, err := fuseclient.For(c).Unlink(context.Background(), path, o)
-	switch {
-	case handle.IsResent(header) && dfs.IsKind(err, dfs.NotFound):
-		// The crashed daemon's RPC removed the entry after alreadyRemoved checked.
-		fs.Inodes.UnlinkUnconfirmed(at)
-		return nil
-	case err == nil:
-		fs.nodes.unlinked(at, remaining)
+	// If this request was resent, the crashed daemon's RPC may have removed the entry after
+	// alreadyRemoved checked.
+	err = c.Remove(context.Background(), string(path), o)
+	if err != nil && !(handle.IsResent(header) && dfs.IsKind(err, dfs.NotFound)) {
+		return err
 	}
-	return err
+	fs.Inodes.Unlink(at)
+	return nil
 }
 
 // Rename implements fuse.RawFileSystem, without RENAME_EXCHANGE. The kernel holds the locks of both
@@ -258,11 +228,16 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 		return fs.Errno(err)
 	}
 
+	var how []client.RenameOption
+	if in.Flags&renameNoReplace != 0 {
+		how = append(how, client.WithNoReplace())
+	}
+
 	endRename := fs.Inodes.BeginRename(source, target)
-	remaining, err := fuseclient.For(c).Move(context.Background(), from, to, in.Flags&renameNoReplace != 0)
+	err = c.Rename(context.Background(), string(from), string(to), how...)
 	if err == nil {
 		fs.Inodes.Touch(fs.Inodes.At(source), nil)
-		fs.nodes.unlinked(target, remaining)
+		fs.Inodes.Unlink(target)
 		fs.Inodes.Rename(source, target)
 	}
 	endRename()
@@ -275,8 +250,8 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 	return fuse.OK
 }
 
-// prepareUnlink saves what applications may still need after an entry loses its last link. It
-// copies an open file's data to the staging directory, and remembers a directory's status.
+// prepareUnlink saves what applications may still need after an entry loses its name. It copies an
+// open file's data to the staging directory, and remembers a directory's status.
 func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 	n := p.files.Inodes.At(at)
 	if n == nil {
@@ -284,12 +259,6 @@ func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 	}
 
 	f := content.Of(n)
-	if s := f.LastStatus(); s != nil && s.Links > 1 {
-		if s, unlinked, err := p.Status(caller, n); err == nil && !unlinked && s.Links > 1 {
-			return nil
-		}
-	}
-
 	if !n.IsDir() {
 		return f.Detach()
 	}
@@ -297,18 +266,4 @@ func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 		f.RememberDirectory(s)
 	}
 	return nil
-}
-
-// unlinked records that a name was removed. If the file has another hard link, remaining is its
-// status under that link, and open handles flush to that path. Otherwise remaining is nil.
-func (p *nodes) unlinked(at inode.Dentry, remaining *dfs.FileStatus) {
-	inodes := p.files.Inodes
-	n := inodes.At(at)
-	if n == nil || remaining == nil || inodes.InodeOf(n) != remaining.ID {
-		inodes.Unlink(at, "")
-		return
-	}
-	inodes.Unlink(at, remaining.Path)
-	content.Of(n).SetLinkCount(remaining)
-	inodes.Touch(n, nil)
 }

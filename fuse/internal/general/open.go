@@ -138,38 +138,32 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	return r, nil
 }
 
-// checkReachable returns EACCES if the masters refuse the caller every name of a file that has hard
-// links or unflushed writes. For those, clusterStatus hides a refusal. While the masters are down,
-// it waits or fails as the open of any other file does.
+// checkReachable returns EACCES if the masters refuse the caller a file that has unflushed writes.
+// For such a file, clusterStatus hides a refusal. While the masters are down, it waits or fails as
+// the open of any other file does.
 func (fs *FS) checkReachable(caller fuse.Caller, n *inode.Node, reads bool) error {
-	if !fs.AllowOther {
-		return nil
-	}
-	if dirty, _ := content.Of(n).DirtyStatus(); dirty == nil && !fs.Inodes.HasHardLinks(n) {
+	if dirty, _ := content.Of(n).DirtyStatus(); dirty == nil || !fs.AllowOther {
 		return nil
 	}
 
-	var refusal error
-	for _, at := range fs.Inodes.Dentries(n) {
-		path, err := fs.Inodes.ChildPath(at.Parent, at.Name)
-		if err != nil {
-			continue
-		}
-
-		s, err := fs.Callers.Client(caller).Stat(context.Background(), string(path))
-		switch {
-		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.NotDirectory):
-		case dfs.IsKind(err, dfs.PermissionDenied):
-			refusal = syscall.EACCES
-		case err != nil:
-			return err
-		case s.ID == fs.Inodes.InodeOf(n) && (!s.Unreadable || !reads):
-			return nil
-		case s.Unreadable:
-			refusal = syscall.EACCES
-		}
+	parent, name := fs.Inodes.LastName(n)
+	path, err := fs.Inodes.ChildPath(parent.ID, name)
+	if err != nil {
+		return nil // Its directory was removed.
 	}
-	return refusal
+
+	s, err := fs.Callers.Client(caller).Stat(context.Background(), string(path))
+	switch {
+	case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.NotDirectory):
+		return nil
+	case dfs.IsKind(err, dfs.PermissionDenied):
+		return syscall.EACCES
+	case err != nil:
+		return err
+	case s.Unreadable && (reads || s.ID != fs.Inodes.InodeOf(n)):
+		return syscall.EACCES
+	}
+	return nil
 }
 
 // reopensRemoved reports whether an open of a node without a name has come through a descriptor.

@@ -59,7 +59,7 @@ func alreadyRemoved(
 	s, err := c.Stat(context.Background(), string(path))
 	done := n == nil || dfs.IsKind(err, dfs.NotFound) || (err == nil && inodes.InodeOf(n) != s.ID)
 	if done {
-		inodes.UnlinkUnconfirmed(at)
+		inodes.Unlink(at)
 	}
 	return done
 }
@@ -89,7 +89,7 @@ func alreadyRenamed(
 		return false
 	}
 
-	inodes.UnlinkUnconfirmed(target)
+	inodes.Unlink(target)
 	inodes.Rename(source, target)
 	return true
 }

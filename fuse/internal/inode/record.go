@@ -10,8 +10,7 @@ import (
 // record is the recovery record of a node, with IDs in place of pointers.
 type record struct {
 	*Node
-	dentries   []Dentry
-	hardLinked bool
+	at         Dentry // zero for the root
 	replacedBy uint64 // the ID of Node.replacement, or 0
 }
 
@@ -21,8 +20,7 @@ func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.Variant)
 	recovery.Int(c, &r.lookups)
 	recovery.Int(c, &r.replacedBy)
-	c.Text((*string)(&r.remainingPath))
-	c.Flags(&r.unlinked, &r.stale, &r.hardLinked)
+	c.Flags(&r.unlinked, &r.stale)
 	c.AtomicFlag(&r.dir)
 
 	snapshotID := r.Snapshot()
@@ -31,14 +29,8 @@ func (r *record) code(c *recovery.Codec) {
 		r.snapshot.Store(snapshotID)
 	}
 
-	if n := c.Len(len(r.dentries)); c.Decoding() {
-		r.dentries = make([]Dentry, n)
-	}
-
-	for i := range r.dentries {
-		recovery.Int(c, &r.dentries[i].Parent)
-		c.Text(&r.dentries[i].Name)
-	}
+	recovery.Int(c, &r.at.Parent)
+	c.Text(&r.at.Name)
 
 	if recovery.Optional(c, &r.times) {
 		c.Time(&r.times.access)
@@ -46,18 +38,12 @@ func (r *record) code(c *recovery.Codec) {
 	}
 }
 
-// recordLocked returns n's recovery record. The result uses a shared buffer and is valid only until
-// the next call.
+// recordLocked returns n's recovery record.
 func (t *Table) recordLocked(n *Node) record {
-	t.scratch = t.scratch[:0]
+	r := record{Node: n}
 	if n.parent != nil {
-		t.scratch = append(t.scratch, n.dentry())
+		r.at = n.dentry()
 	}
-	for _, l := range n.otherLinks {
-		t.scratch = append(t.scratch, l.dentry())
-	}
-
-	r := record{Node: n, dentries: t.scratch, hardLinked: t.hardLinked[n.inode] == n}
 	if n.replacement != nil {
 		r.replacedBy = n.replacement.ID
 	}
@@ -106,41 +92,28 @@ func (t *Table) Restore(records *recovery.Records) {
 	// Link the nodes in a second pass, because a child's record may precede its parent's.
 	for _, r := range all {
 		if r.ID != RootID {
-			t.restoreLinks(r)
+			t.restoreName(r)
 		}
 	}
 }
 
-// restoreLinks restores a node's names, except in directories that the kernel has forgotten. A node
-// that loses all of its names becomes stale.
-func (t *Table) restoreLinks(r record) {
+// restoreName restores a node's name. If the kernel has forgotten its directory, the node becomes
+// stale.
+func (t *Table) restoreName(r record) {
 	n := r.Node
-	var links []link
-	for _, at := range r.dentries {
-		if parent := t.nodes[at.Parent]; parent != nil {
-			links = append(links, link{parent, at.Name})
-		}
-	}
-
-	if len(links) == 0 {
-		links = []link{{parent: t.nodes[RootID]}}
+	n.link = link{t.nodes[r.at.Parent], r.at.Name}
+	if n.parent == nil {
+		n.link = link{parent: t.nodes[RootID]}
 		n.unlinked, n.stale = true, n.stale || !n.unlinked
 	}
 
-	n.link = links[0]
-	n.otherLinks = links[1:]
 	if next := t.nodes[r.replacedBy]; next != nil {
 		n.replacement = next
 		next.replaced = append(next.replaced, n)
 	}
-	if r.hardLinked {
-		t.hardLinked[n.inode] = n
-	}
 
 	if !n.unlinked && n.replacement == nil {
-		for _, l := range links {
-			t.dentries[l.dentry()] = n
-		}
+		t.dentries[n.dentry()] = n
 	}
 }
 
@@ -170,11 +143,9 @@ func (t *Table) CheckIndexes() error {
 			continue
 		}
 
-		for _, l := range n.links() {
-			links++
-			if t.dentries[l.dentry()] != n {
-				return fmt.Errorf("node %d is not indexed at %v", id, l.dentry())
-			}
+		links++
+		if t.dentries[n.dentry()] != n {
+			return fmt.Errorf("node %d is not indexed at %v", id, n.dentry())
 		}
 	}
 

@@ -51,17 +51,11 @@ func (t *Table) SettledPath(n *Node) dfs.Path {
 	return path
 }
 
-// affects reports whether r can change a path of n. The table's mutex is held.
+// affects reports whether r can change the path of n. The table's mutex is held.
 func (r *pendingRename) affects(n *Node) bool {
-	if n.remainingPath != "" { // The table has no nodes for the components of that path.
-		return true
-	}
-
-	for _, l := range n.links() {
-		for ; l.parent != nil; l = l.parent.link {
-			if slices.Contains(r.names, l.dentry()) {
-				return true
-			}
+	for l := n.link; l.parent != nil; l = l.parent.link {
+		if slices.Contains(r.names, l.dentry()) {
+			return true
 		}
 	}
 	return false

@@ -13,9 +13,9 @@ import (
 func TestHungRenameDelaysOnlyItsTree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // It fails the test on a deadlock.
 		table := NewTable(&host.Real{}, "/", nil, nil)
-		dir := enter(table, RootID, "dir", 2, table.Generation(), false, false)
-		inside := enter(table, dir.ID, "f", 3, table.Generation(), false, false)
-		outside := enter(table, RootID, "f", 4, table.Generation(), false, false)
+		dir := enter(table, RootID, "dir", 2, table.Generation(), false)
+		inside := enter(table, dir.ID, "f", 3, table.Generation(), false)
+		outside := enter(table, RootID, "f", 4, table.Generation(), false)
 
 		from, to := Dentry{RootID, "dir"}, Dentry{RootID, "moved"}
 		end := table.BeginRename(from, to)

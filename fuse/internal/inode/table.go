@@ -4,13 +4,6 @@
 // name, so renaming a directory moves everything below it. The package never contacts the cluster
 // or the kernel.
 //
-// # Hard links
-//
-// All known links of a file share one node, so that they share the kernel's pages and locks. A node
-// uses the link that the cluster confirmed last, and falls back to the others. If the kernel saw
-// two names before the file was known to have links, they remain separate nodes with close-to-open
-// consistency until the kernel forgets them.
-//
 // # Late responses
 //
 // A response from the cluster can be older than a change made through this mount, especially a page
@@ -65,14 +58,12 @@ type Node struct {
 
 	// The table's mutex guards the remaining fields.
 
-	link              // the name used to build the node's path, or its last name if unlinked; zero for the root
-	otherLinks []link // further hard links
-	inode      dfs.InodeID
-	lookups    uint64 // the kernel's reference count
+	link    // the name used to build the node's path, or its last name if unlinked; zero for the root
+	inode   dfs.InodeID
+	lookups uint64 // the kernel's reference count
 
-	unlinked      bool     // all names that the kernel knew for this node have been removed
-	remainingPath dfs.Path // for an unlinked node, the path of another hard link to its file, if there is one
-	stale         bool     // unlinked by another client, so writers must get an error
+	unlinked bool // the node's name has been removed
+	stale    bool // unlinked by another client, so writers must get an error
 
 	linkedAt        uint64 // the table's generation when the node got its name
 	childUnlinkedAt uint64 // the table's generation when an entry was last removed from this directory
@@ -101,9 +92,7 @@ func (n *Node) current() *Node {
 	return n
 }
 
-func (n *Node) links() []link { return append([]link{n.link}, n.otherLinks...) }
-
-// link is one name of a node.
+// link is the name of a node.
 type link struct {
 	parent *Node
 	name   string
@@ -127,14 +116,12 @@ type Table struct {
 
 	// A method that modifies a node calls markLocked and releases mu with unlock.
 	mu         sync.Mutex
-	nodes      map[uint64]*Node      // by ID: the root, and every node that the kernel references
-	dentries   map[Dentry]*Node      // every link of the nodes that are neither unlinked nor replaced
-	hardLinked map[dfs.InodeID]*Node // files that have or had several links
-	renames    []*pendingRename      // at most one for each request in progress
+	nodes      map[uint64]*Node // by ID: the root, and every node that the kernel references
+	dentries   map[Dentry]*Node // the nodes that are neither unlinked nor replaced
+	renames    []*pendingRename // at most one for each request in progress
 	lastID     uint64
 	generation uint64 // incremented whenever a name is added or removed
 	modified   []*Node
-	scratch    []Dentry
 }
 
 // NewTable returns a table whose root node is the given directory. newPrivate supplies each node's
@@ -142,7 +129,7 @@ type Table struct {
 func NewTable(h host.Host, root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
 	t := &Table{
 		host: h, root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
-		nodes: make(map[uint64]*Node), dentries: make(map[Dentry]*Node), hardLinked: make(map[dfs.InodeID]*Node),
+		nodes: make(map[uint64]*Node), dentries: make(map[Dentry]*Node),
 	}
 	t.nodes[RootID] = t.initNode(&Node{ID: RootID, inode: dfs.RootID})
 	return t
@@ -207,10 +194,6 @@ func (t *Table) Path(n *Node) (dfs.Path, error) {
 	defer t.mu.Unlock()
 
 	n = n.current()
-	if n.unlinked && n.remainingPath != "" {
-		return n.remainingPath, nil
-	}
-
 	var names []string
 	for ; n.parent != nil; n = n.parent {
 		if n.stale {
@@ -248,12 +231,11 @@ func (t *Table) ChildPath(dir uint64, name string) (dfs.Path, error) {
 	return p.Join(name), nil
 }
 
-// HasName reports whether n's file is still linked somewhere.
+// HasName reports whether n's file still has a name.
 func (t *Table) HasName(n *Node) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n = n.current()
-	return !n.unlinked || n.remainingPath != ""
+	return !n.current().unlinked
 }
 
 // LastName returns the directory and name that n's file has, or had last. The root has neither.
@@ -286,27 +268,6 @@ func (t *Table) InodeOf(n *Node) dfs.InodeID {
 // IsTemporary reports whether n is an O_TMPFILE file that has not been linked yet.
 func (t *Table) IsTemporary(n *Node) bool { return t.InodeOf(n) >= firstTemporary && !t.IsVirtual(n) }
 
-// HasHardLinks reports whether n's file is known to have, or to have had, several links.
-func (t *Table) HasHardLinks(n *Node) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	n = n.current()
-	return len(n.otherLinks) > 0 || n.remainingPath != "" || t.hardLinked[n.inode] == n
-}
-
-// Dentries returns the names by which the kernel may know n.
-func (t *Table) Dentries(n *Node) (all []Dentry) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	for _, l := range n.current().links() {
-		if l.parent != nil {
-			all = append(all, l.dentry())
-		}
-	}
-	return all
-}
-
 // Generation returns a counter that increases whenever a name is added or removed. Callers read it
 // before an RPC, so that Enter can detect an out-of-date response.
 func (t *Table) Generation() uint64 {
@@ -323,7 +284,6 @@ type Entry struct {
 	Snapshot   uint64 // the ID of its dataset snapshot, or 0
 	Dir        bool
 	Listed     bool // the entry comes from a listing
-	HardLinked bool // all links of the file share one node
 }
 
 // Enter returns the node for an entry and increments its lookup count. A name that now refers to
@@ -348,23 +308,8 @@ func (t *Table) Enter(e Entry) *Node {
 	}
 
 	if n == nil {
-		// Reuse the file's existing node even if this is its only remaining link, because the file
-		// may still be open through a link that was removed.
-		n = t.addHardLinkLocked(e.Inode, link{parent, e.Name})
-	}
-
-	if n == nil {
 		n = t.addLocked(&Node{link: link{parent, e.Name}, inode: e.Inode})
-		t.indexLocked(n, n.link)
-	}
-
-	if e.HardLinked {
-		t.setHardLinkedLocked(n)
-		for i := range n.otherLinks { // prefer the link that was just confirmed
-			if n.otherLinks[i].dentry() == e.Dentry {
-				n.link, n.otherLinks[i] = n.otherLinks[i], n.link
-			}
-		}
+		t.indexLocked(n)
 	}
 
 	if e.Dir {
@@ -397,13 +342,7 @@ func (t *Table) forgetLocked(n *Node, lookups uint64) (removed []*Node) {
 		}
 
 		if !n.unlinked && n.replacement == nil {
-			for _, l := range n.links() {
-				delete(t.dentries, l.dentry())
-			}
-		}
-
-		if t.hardLinked[n.inode] == n {
-			delete(t.hardLinked, n.inode)
+			delete(t.dentries, n.dentry())
 		}
 
 		if next := n.replacement; next != nil {
@@ -416,24 +355,6 @@ func (t *Table) forgetLocked(n *Node, lookups uint64) (removed []*Node) {
 	return removed
 }
 
-// Link adds a hard link to n and counts one lookup.
-func (t *Table) Link(n *Node, at Dentry) {
-	t.mu.Lock()
-	defer t.unlock()
-
-	n.lookups++
-	t.markLocked(n)
-	parent := t.nodes[at.Parent]
-	n = n.current()
-	if parent == nil || t.dentries[at] == n {
-		return
-	}
-
-	t.removeNameLocked(at)
-	t.addNameLocked(n, link{parent, at.Name})
-	t.setHardLinkedLocked(n)
-}
-
 // AddTemporary returns a node without a name, with one lookup.
 func (t *Table) AddTemporary() *Node {
 	t.mu.Lock()
@@ -444,7 +365,7 @@ func (t *Table) AddTemporary() *Node {
 	return n
 }
 
-// LinkTemporary gives a temporary node its first name and its real inode, and counts one lookup.
+// LinkTemporary gives a temporary node its name and its real inode, and counts one lookup.
 func (t *Table) LinkTemporary(n *Node, at Dentry, inode dfs.InodeID) {
 	t.mu.Lock()
 	defer t.unlock()
@@ -457,39 +378,11 @@ func (t *Table) LinkTemporary(n *Node, at Dentry, inode dfs.InodeID) {
 	}
 }
 
-// Unlink records that this mount removed a name. remaining is another path of the file, or "".
-func (t *Table) Unlink(at Dentry, remaining dfs.Path) {
+// Unlink records that this mount removed a name.
+func (t *Table) Unlink(at Dentry) {
 	t.mu.Lock()
 	defer t.unlock()
-
-	n := t.removeNameLocked(at)
-	if n == nil || !n.unlinked {
-		return
-	}
-
-	n.remainingPath = remaining
-	if remaining == "" {
-		return
-	}
-
-	if other := t.hardLinked[n.inode]; other != nil && other.current() != n && !other.current().unlinked {
-		// The kernel has two nodes for this file. Make this node, which has lost its name, resolve
-		// to the other node's path, so that its open handles can still flush.
-		t.replaceLocked(n, other.current())
-	} else {
-		t.setHardLinkedLocked(n)
-	}
-}
-
-// UnlinkUnconfirmed is like Unlink, for a removal whose response was lost in a crash. That response
-// would have named a remaining hard link. Without it, a hard-linked file's node has no path to
-// flush to, so the node becomes stale and its writers get an error.
-func (t *Table) UnlinkUnconfirmed(at Dentry) {
-	t.mu.Lock()
-	defer t.unlock()
-	if n := t.removeNameLocked(at); n != nil && t.hardLinked[n.inode] == n && !n.IsDir() {
-		n.stale = n.unlinked
-	}
+	t.removeNameLocked(at)
 }
 
 // Rename records a rename that the cluster has completed, and unlinks any node at the target.
@@ -511,7 +404,6 @@ func (t *Table) MarkStale(n *Node) {
 	defer t.unlock()
 
 	n = n.current()
-	n.remainingPath = ""
 	t.markLocked(n)
 
 	switch {
@@ -521,24 +413,6 @@ func (t *Table) MarkStale(n *Node) {
 	default: // n is no longer in the table. It is reachable only through an older node that it replaced.
 		n.unlinked, n.stale = true, true
 	}
-}
-
-// TryNextLink is called when n's file was not found at n's path. It discards that path in favor of
-// another hard link, if one is known, and reports whether the caller should resolve n again.
-func (t *Table) TryNextLink(n *Node) bool {
-	t.mu.Lock()
-	defer t.unlock()
-
-	n = n.current()
-	if len(n.otherLinks) > 0 {
-		t.removeNameLocked(n.dentry())
-		return true
-	}
-
-	hadPath := n.unlinked && n.remainingPath != ""
-	n.remainingPath = ""
-	t.markLocked(n)
-	return hadPath
 }
 
 // Successor describes the node that Supersede creates.
@@ -558,8 +432,7 @@ func (t *Table) Supersede(n *Node, successor Successor) (next *Node, removed []*
 
 	if n.replacement == nil {
 		next = t.addLocked(&Node{
-			link: n.link, otherLinks: slices.Clone(n.otherLinks), inode: n.inode, unlinked: n.unlinked,
-			remainingPath: n.remainingPath, stale: n.stale, Variant: successor.Variant,
+			link: n.link, inode: n.inode, unlinked: n.unlinked, stale: n.stale, Variant: successor.Variant,
 		})
 		if n.times != nil {
 			next.times = new(*n.times)
@@ -568,13 +441,8 @@ func (t *Table) Supersede(n *Node, successor Successor) (next *Node, removed []*
 			next.Private = n.Private
 		}
 
-		for _, l := range next.links() {
-			if !n.unlinked {
-				t.indexLocked(next, l)
-			}
-		}
-		if t.hardLinked[n.inode] == n {
-			t.hardLinked[n.inode] = next
+		if !n.unlinked {
+			t.indexLocked(next)
 		}
 		t.replaceLocked(n, next)
 	}
@@ -613,23 +481,19 @@ func (t *Table) Siblings(n *Node) []*Node {
 	return slices.DeleteFunc(all, func(other *Node) bool { return other == n })
 }
 
-// indexLocked makes n reachable through one of its links.
-func (t *Table) indexLocked(n *Node, l link) {
+// indexLocked makes n reachable through its name.
+func (t *Table) indexLocked(n *Node) {
 	t.generation++
 	n.linkedAt = t.generation
 	t.markLocked(n)
-	t.dentries[l.dentry()] = n
+	t.dentries[n.dentry()] = n
 }
 
+// addNameLocked gives the unlinked node n a name.
 func (t *Table) addNameLocked(n *Node, l link) {
-	if n.unlinked {
-		n.link = l
-		n.unlinked = false
-		n.remainingPath = ""
-	} else {
-		n.otherLinks = append(n.otherLinks, l)
-	}
-	t.indexLocked(n, l)
+	n.link = l
+	n.unlinked = false
+	t.indexLocked(n)
 }
 
 // removeNameLocked removes a name and returns its node, if any.
@@ -643,45 +507,13 @@ func (t *Table) removeNameLocked(at Dentry) *Node {
 	t.markLocked(n)
 
 	t.generation++
-	if i := slices.IndexFunc(n.otherLinks, func(l link) bool { return l.dentry() == at }); i >= 0 {
-		n.otherLinks[i].parent.childUnlinkedAt = t.generation
-		n.otherLinks = slices.Delete(n.otherLinks, i, i+1)
-		return n
-	}
-
 	n.parent.childUnlinkedAt = t.generation
-	if len(n.otherLinks) > 0 {
-		n.link, n.otherLinks = n.otherLinks[0], n.otherLinks[1:]
-	} else {
-		n.unlinked = true
-	}
+	n.unlinked = true
 	return n
 }
 
 func (t *Table) markStaleLocked(at Dentry) {
 	if n := t.removeNameLocked(at); n != nil {
-		n.stale = n.unlinked
+		n.stale = true
 	}
-}
-
-// addHardLinkLocked adds a link to the existing node of an inode. It returns nil if there is none.
-func (t *Table) addHardLinkLocked(inode dfs.InodeID, l link) *Node {
-	n := t.hardLinked[inode]
-	if n == nil {
-		return nil
-	}
-	n = n.current()
-	if n.inode != inode || n.stale || (n.unlinked && n.remainingPath == "") {
-		return nil
-	}
-	t.addNameLocked(n, l)
-	return n
-}
-
-// setHardLinkedLocked makes later lookups of any hard link to n's file return n.
-func (t *Table) setHardLinkedLocked(n *Node) {
-	if previous := t.hardLinked[n.inode]; previous != nil {
-		t.markLocked(previous)
-	}
-	t.hardLinked[n.inode] = n
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint64, listed, hardLinked bool) *Node {
+func enter(t *Table, dir uint64, name string, inode dfs.InodeID, generation uint64, listed bool) *Node {
 	return t.Enter(Entry{
-		Dentry: Dentry{dir, name}, Inode: inode, Generation: generation, Listed: listed, HardLinked: hardLinked,
+		Dentry: Dentry{dir, name}, Inode: inode, Generation: generation, Listed: listed,
 	})
 }
 
@@ -30,7 +30,7 @@ func testTableMatchesModel(t *testing.T) {
 		tr := NewTable(host.NewReal(), "/data", nil, nil)
 		dirs := []*Node{tr.Get(RootID)}
 		for i := range 3 {
-			dirs = append(dirs, enter(tr, dirs[i].ID, "d", dfs.InodeID(2+i), tr.Generation(), false, false))
+			dirs = append(dirs, enter(tr, dirs[i].ID, "d", dfs.InodeID(2+i), tr.Generation(), false))
 		}
 
 		files := map[Dentry]*Node{}
@@ -46,10 +46,10 @@ func testTableMatchesModel(t *testing.T) {
 				if n != nil {
 					removed = append(removed, n)
 				}
-				files[from] = enter(tr, from.Parent, from.Name, last, tr.Generation(), false, false)
+				files[from] = enter(tr, from.Parent, from.Name, last, tr.Generation(), false)
 			case n == nil:
 			case kind == 1:
-				tr.Unlink(from, "")
+				tr.Unlink(from)
 				removed = append(removed, n)
 				delete(files, from)
 			case kind == 2:
@@ -60,7 +60,7 @@ func testTableMatchesModel(t *testing.T) {
 				delete(files, from)
 				files[to] = n
 			case kind == 3:
-				if again := enter(tr, from.Parent, from.Name, n.inode, tr.Generation(), false, false); again != n {
+				if again := enter(tr, from.Parent, from.Name, n.inode, tr.Generation(), false); again != n {
 					t.Fatalf("seed %d: the same file at the same name is node %d, was %d", seed, again.ID, n.ID)
 				}
 				tr.Forget(n.ID, 1)
@@ -110,27 +110,27 @@ func TestLateResponses(t *testing.T) {
 		"nothing happened":           {func(*Table) {}, old, false, true},
 		"another client replaced it": {func(*Table) {}, fresh, false, true},
 		"replaced here, old response": {func(t *Table) {
-			enter(t, RootID, "f", fresh, t.Generation(), false, false)
+			enter(t, RootID, "f", fresh, t.Generation(), false)
 		}, old, false, false},
 		"replaced here, new response": {func(t *Table) {
-			enter(t, RootID, "f", fresh, t.Generation(), false, false)
+			enter(t, RootID, "f", fresh, t.Generation(), false)
 		}, fresh, false, true},
 		"renamed over here": {func(t *Table) {
-			enter(t, RootID, "tmp", fresh, t.Generation(), false, false)
+			enter(t, RootID, "tmp", fresh, t.Generation(), false)
 			t.Rename(Dentry{RootID, "tmp"}, Dentry{RootID, "f"})
 		}, old, true, false},
-		"removed here, then listed": {func(t *Table) { t.Unlink(Dentry{RootID, "f"}, "") }, old, true, false},
+		"removed here, then listed": {func(t *Table) { t.Unlink(Dentry{RootID, "f"}) }, old, true, false},
 		"another name removed here, then listed": {func(t *Table) {
-			enter(t, RootID, "g", fresh, t.Generation(), false, false)
-			t.Unlink(Dentry{RootID, "g"}, "")
+			enter(t, RootID, "g", fresh, t.Generation(), false)
+			t.Unlink(Dentry{RootID, "g"})
 		}, old, true, true},
 	} {
 		testenv.RunVirtual(t, name, func(t *testing.T) {
 			tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
-			enter(tr, RootID, "f", old, tr.Generation(), false, false)
+			enter(tr, RootID, "f", old, tr.Generation(), false)
 			generation := tr.Generation()
 			c.since(tr)
-			n := enter(tr, RootID, "f", c.inode, generation, c.listed, false)
+			n := enter(tr, RootID, "f", c.inode, generation, c.listed)
 			if (n != nil) != c.accepted {
 				t.Errorf("the response was accepted: %t", n != nil)
 			}
@@ -147,9 +147,9 @@ func TestInvalidOperations(t *testing.T) { testenv.Virtual(t, testInvalidOperati
 
 func testInvalidOperations(t *testing.T) {
 	tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
-	dir := enter(tr, RootID, "d", 5, 0, false, false)
-	file := enter(tr, dir.ID, "f", 6, tr.Generation(), false, false)
-	if n := enter(tr, 999, "x", 7, tr.Generation(), false, false); n != nil {
+	dir := enter(tr, RootID, "d", 5, 0, false)
+	file := enter(tr, dir.ID, "f", 6, tr.Generation(), false)
+	if n := enter(tr, 999, "x", 7, tr.Generation(), false); n != nil {
 		t.Errorf("a name in an unknown directory became node %d, below no parent", n.ID)
 	}
 	if _, err := tr.ChildPath(999, "x"); !dfs.IsKind(err, dfs.NotFound) {
@@ -164,14 +164,14 @@ func testInvalidOperations(t *testing.T) {
 
 	tr.Rename(file.dentry(), Dentry{999, "g"})
 	tr.Rename(Dentry{RootID, "x"}, Dentry{dir.ID, "loop"})
-	tr.Unlink(Dentry{RootID, "x"}, "")
+	tr.Unlink(Dentry{RootID, "x"})
 	tr.Forget(RootID, 1<<40)
 	tr.Forget(12345, 1)
 	if p, err := tr.Path(file); err != nil || p != "/d/f" {
 		t.Errorf("the file is at %q: %v", p, err)
 	}
 
-	tr.Unlink(dir.dentry(), "")
+	tr.Unlink(dir.dentry())
 	if _, err := tr.Path(file); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a file below a removed directory has a path: %v", err)
 	}
@@ -190,7 +190,7 @@ func TestSaveDoesNotAllocate(t *testing.T) { testenv.Virtual(t, testSaveDoesNotA
 
 func testSaveDoesNotAllocate(t *testing.T) {
 	table := NewTable(host.NewReal(), dfs.Root, recovery.New(make([]byte, 1<<20)), nil)
-	lookup := func() { enter(table, RootID, "name", 7, 0, false, false) }
+	lookup := func() { enter(table, RootID, "name", 7, 0, false) }
 	lookup()
 	if n := testing.AllocsPerRun(100, lookup); n != 0 {
 		t.Errorf("%v allocations per lookup", n)

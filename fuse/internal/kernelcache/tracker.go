@@ -103,9 +103,6 @@ func (t *Tracker) Enabled() bool { return t.enabled.Load() }
 // Timeout returns how long the kernel may cache n's name and attributes. s is the status that c
 // fetched for path. Timeout returns 0 if c holds no cache lease on that status.
 func (t *Tracker) Timeout(c *client.Client, n *inode.Node, path dfs.Path, s *dfs.FileStatus) time.Duration {
-	if s.Links > 1 && !s.IsDir() { // the file can be changed through another path
-		return 0
-	}
 	// Most files of a large data set have no lease, and must not use up maxTracked.
 	if fuseclient.For(c).LeaseRemaining(path, s) == 0 {
 		return 0

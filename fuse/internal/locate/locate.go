@@ -98,9 +98,7 @@ func (f *File) Gone(op string) error {
 }
 
 func (f *File) relocate(ctx context.Context, tried Place, find func(context.Context) (dfs.Path, error)) (bool, error) {
-	// This mount may be renaming or removing the file, or may know another hard link to it.
-	fromTable := tried.table != "" && tried.Path == tried.table
-	if f.inodes.SettledPath(f.node) != tried.table || (fromTable && f.inodes.TryNextLink(f.node)) {
+	if f.inodes.SettledPath(f.node) != tried.table { // This mount has renamed or removed the file.
 		f.setMoved(Place{})
 		return true, nil
 	}

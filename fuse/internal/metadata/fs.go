@@ -74,8 +74,6 @@ type Caching struct {
 	// If Revalidate is set, the file system checks before each use of a directory that no other
 	// client has replaced it. It also refetches ACLs on each use.
 	Revalidate bool
-	// ShareHardLinks gives all links of a file one node.
-	ShareHardLinks bool
 	// KeepListings lets the kernel cache listings across opens.
 	KeepListings bool
 	// ChecksEachUse, if not nil, selects the entries whose attributes the kernel must not cache.
@@ -247,7 +245,8 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 // Enter returns the node and the reported status. If s is out of date, it returns nil and changes
 // no lookup count.
 func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inode.Node, *dfs.FileStatus) {
-	e.Inode, e.Dir, e.HardLinked = s.ID, s.IsDir(), s.Links > 1 && fs.caching.ShareHardLinks
+	e.Inode = s.ID
+	e.Dir = s.IsDir()
 	e.Snapshot = snapshotOf(s)
 	n := fs.Inodes.Enter(e)
 	if n != nil {
@@ -271,9 +270,7 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 		return n, s
 	}
 
-	// Do not let the kernel cache the names of a hard-linked file. OPEN does not identify the link
-	// that was used, so the daemon relies on seeing a lookup just before it.
-	if e.Dir || (!e.HardLinked && !fs.IsContended(e.Dentry)) {
+	if e.Dir || !fs.IsContended(e.Dentry) {
 		n.NameCached.Store(true)
 		out.SetEntryTimeout(fs.TTL)
 	} else {

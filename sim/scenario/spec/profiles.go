@@ -89,7 +89,7 @@ var commonProfiles = []Profile{
 		name:       "store-errors",
 		operations: []string{"write", "overwrite", "rename", "remove", "read", "mkdir"},
 		moreOperations: []string{
-			"replace", "movedir", "rmtree", "list", "contended-rename", "persist", "link", "job", "mirror",
+			"replace", "movedir", "rmtree", "list", "contended-rename", "persist", "job", "mirror",
 			"contended-create",
 			"chmod", "append",
 		},
@@ -142,7 +142,7 @@ var commonProfiles = []Profile{
 		moreOperations: []string{
 			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "contended-rename",
 			"register-write", "register-read",
-			"contended-create", "link",
+			"contended-create",
 			"append", "dirtimes",
 		},
 		faults:     []string{KindKillLeader},
@@ -161,7 +161,7 @@ var commonProfiles = []Profile{
 	},
 	{
 		name:       "multi-step",
-		operations: []string{"write", "job", "link"},
+		operations: []string{"write", "job"},
 		moreOperations: []string{
 			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "mkdir",
 			"denied-access", "load-metadata",
@@ -187,7 +187,7 @@ var commonProfiles = []Profile{
 		name:       "trees",
 		operations: []string{"import", "quota", "share"},
 		moreOperations: []string{
-			"write", "mkdir", "movedir", "rmtree", "link", "load-metadata", "contended-rename",
+			"write", "mkdir", "movedir", "rmtree", "load-metadata", "contended-rename",
 		},
 		moreFaults: append([]string{"restart-worker", KindBrownout, KindLostReplies, "kill-all", "wipe-master"},
 			leaderFaults...),

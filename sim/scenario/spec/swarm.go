@@ -165,7 +165,7 @@ func faultStream(streams *random.Streams, kind string) *rand.Rand { return strea
 // LongOperations lists the multi-step operations. Only some seeds enable them, because they take so
 // long that few other operations would run.
 var LongOperations = append([]string{
-	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "link", "lock", "mirror", "mount",
+	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "lock", "mirror", "mount",
 	"persist-status",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 	"atomic-write", "external-overwrite", "share", "symlinks", "compaction",

@@ -167,7 +167,7 @@ func ExpandWeights(names []string, weights map[string]int) (all []string) {
 func OperationNames() []string {
 	return append([]string{
 		"append", "read-ranges", "chmod", "external-create", "dirtimes", "drain", "free", "denied-access", "job",
-		"contended-rename", "write-large", "link", "list", "load-metadata", "locate", "lock", "register-read", "mirror",
+		"contended-rename", "write-large", "list", "load-metadata", "locate", "lock", "register-read", "mirror",
 		"mkdir", "mount", "movedir", "overwrite", "persist-status", "persist", "pin", "register-write",
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
 		"external-symlink", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",

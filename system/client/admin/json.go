@@ -41,7 +41,6 @@ type FileInfo struct {
 	CachedUncertain    bool              `json:"cachedUncertain,omitempty"`
 	Target             string            `json:"target,omitempty"`     // the path that a symbolic link points to
 	AccessTime         *time.Time        `json:"accessTime,omitempty"` // accurate to a day; set only on request
-	Links              int               `json:"links"`                // number of hard links
 	InSnapshot         bool              `json:"inSnapshot,omitempty"` // it belongs to a dataset snapshot
 }
 
@@ -177,7 +176,7 @@ func DescribeFile(s *dfs.FileStatus) FileInfo {
 		ReplicationMin: s.ReplicationMin, ReplicationMax: s.ReplicationMax, ReplicationDurable: s.ReplicationDurable,
 		Xattr: s.Xattr, Fingerprint: s.Fingerprint, CachedBytes: s.CachedBytes,
 		CachedUncertain: s.CachedUncertain,
-		Target:          s.Symlink(), Links: s.Links,
+		Target:          s.Symlink(),
 	}
 
 	if !s.AccessTime.IsZero() {

@@ -22,15 +22,13 @@ const (
 )
 
 // mirror is one pass that gives a copy of a tree everything that is attached to the paths of the
-// original: owners, modes, ACLs, extended attributes, times, pins, replication, hard links
-// and quotas. It also removes the attributes that the original lacks, which a copy job does not.
+// original: owners, modes, ACLs, extended attributes, times, pins, replication and quotas. It also
+// removes the attributes that the original lacks, which a copy job does not.
 type mirror struct {
 	h        host.Host
 	c        *client.Client
 	from, to dfs.Path
-	// linked has the first copy of each file that has several hard links.
-	linked  map[dfs.InodeID]*dfs.FileStatus
-	changed dfs.Path // a path of the original whose copy this pass has changed, or ""
+	changed  dfs.Path // a path of the original whose copy this pass has changed, or ""
 }
 
 // mirrorTree makes the tree to, which a copy job has filled, equal to the tree from in everything
@@ -38,7 +36,7 @@ type mirror struct {
 // one finds no difference.
 func mirrorTree(ctx context.Context, h host.Host, c *client.Client, from, to dfs.Path) error {
 	for pass := 1; ; pass++ {
-		m := &mirror{h: h, c: c, from: from, to: to, linked: map[dfs.InodeID]*dfs.FileStatus{}}
+		m := &mirror{h: h, c: c, from: from, to: to}
 		if err := m.directory(ctx, from); err != nil {
 			return err
 		}
@@ -56,8 +54,8 @@ func mirrorTree(ctx context.Context, h host.Host, c *client.Client, from, to dfs
 	}
 }
 
-// undoMirror removes the hard links and quotas that an interrupted mirrorTree has left in the tree
-// root. A copy job would otherwise write to all links of a file at once, or exceed an old quota.
+// undoMirror removes the quotas that an interrupted mirrorTree has left in the tree root. A copy
+// job could otherwise exceed an old quota.
 func undoMirror(ctx context.Context, c *client.Client, root dfs.Path) error {
 	quotas, err := quotasIn(ctx, c, root)
 	if err != nil {
@@ -69,13 +67,7 @@ func undoMirror(ctx context.Context, c *client.Client, root dfs.Path) error {
 			return err
 		}
 	}
-
-	return c.WalkDir(ctx, string(root), func(path string, s *dfs.FileStatus, err error) error {
-		if err != nil || s.IsDir() || s.Links <= 1 {
-			return err
-		}
-		return c.Remove(ctx, path, client.RemoveOptions{FileOnly: true})
-	}, client.WithoutSync())
+	return nil
 }
 
 // directory mirrors the entries of dir, and then dir itself, whose time and mode the entries'
@@ -147,23 +139,6 @@ func (m *mirror) file(ctx context.Context, original, copied *dfs.FileStatus, fil
 			return err
 		}
 		return m.c.SetAttr(ctx, string(copied.Path), client.Attributes{Pinned: new(true), Only: copied.ID})
-	}
-
-	if first := m.linked[original.ID]; first != nil {
-		if first.ID == copied.ID {
-			return nil
-		}
-
-		m.changed = original.Path
-		if err := m.c.Remove(ctx, string(copied.Path), client.RemoveOptions{FileOnly: true}); err != nil {
-			return err
-		}
-		_, err := m.c.Link(ctx, string(first.Path), string(copied.Path))
-		return err
-	}
-
-	if original.Links > 1 {
-		m.linked[original.ID] = copied
 	}
 
 	change := changeBetween(original, copied)

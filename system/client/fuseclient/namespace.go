@@ -25,26 +25,6 @@ func (c *Client) AsGateway() *client.Client {
 // ClusterPin returns the pin that binds the client to its cluster.
 func (c *Client) ClusterPin() *rpc.ClusterPin { return c.view.Conn.Config.Pin }
 
-// Move is like Rename. If target was a hard link to a file that has other links, Move returns the
-// status of that file under its primary link (the name that exists in the under store).
-func (c *Client) Move(ctx context.Context, source, target dfs.Path, noReplace bool) (left *dfs.FileStatus, err error) {
-	result, err := c.view.Rename(ctx, &pb.Rename{Source: string(source), Target: string(target), NoReplace: noReplace})
-	if err != nil || len(result.Entries) == 0 {
-		return nil, err
-	}
-	return rpc.StatusFromProto(result.Entries[0]), nil
-}
-
-// Unlink is like Remove. If the file has other hard links, Unlink returns the status of the file
-// under its primary link (the name that exists in the under store).
-func (c *Client) Unlink(ctx context.Context, path dfs.Path, o client.RemoveOptions) (left *dfs.FileStatus, err error) {
-	result, err := c.view.Remove(ctx, string(path), session.RemoveOptions(o))
-	if err != nil || result.Status == nil || result.Status.Path == string(path) {
-		return nil, err
-	}
-	return rpc.StatusFromProto(result.Status), nil
-}
-
 // StatInode returns the status, with the current path, of a directory or of a file that was renamed
 // recently. Most other files can be found only by their paths, so NotFound does not prove that the
 // inode is gone.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -120,7 +119,7 @@ func (t *attempt) earlierCopy(ctx context.Context, s *dfs.FileStatus, p dfs.Path
 	}
 
 	timely := have.ModTime.Equal(s.ModTime) || have.ModTime.Unix() >= time.Unix(0, t.job.Created).Unix()
-	if len(have.Xattr) == 0 && have.Type == dfs.TypeFile && have.Links <= 1 && have.Persist == dfs.Persisted && timely {
+	if len(have.Xattr) == 0 && have.Type == dfs.TypeFile && have.Persist == dfs.Persisted && timely {
 		own, err = t.sameBytes(ctx, s, p)
 	}
 
@@ -197,13 +196,13 @@ func (t *attempt) dropArchived(ctx context.Context, link *dfs.FileStatus, chain 
 	}
 }
 
-// remove removes an entry. If the entry was the last name of an archived file's symbolic link,
-// remove also removes the archived content.
+// remove removes an entry. If the entry was an archived file's symbolic link, remove also removes
+// the archived content.
 func (t *attempt) remove(
 	ctx context.Context, s *dfs.FileStatus, chain []*dfs.FileStatus, how client.RemoveOptions,
 ) error {
-	left, err := fuseclient.For(t.c).Unlink(ctx, s.Path, how)
-	if err == nil && left == nil { // If left is not nil, other hard links remain.
+	err := t.c.Remove(ctx, string(s.Path), how)
+	if err == nil {
 		t.dropArchived(ctx, s, chain)
 	}
 	return err

@@ -37,12 +37,6 @@ func TestArchivedFiles(t *testing.T) {
 			s.put("/cold/hot/d/f", "own")
 			s.hold(&proto.Policy{MoveTo: "/cold"})
 		}, files{"/hot/d/f": "moved"}, files{kept: "MONDAY", "/cold/hot/d/f": "own", "/cold/hot/d/f.~": "moved"}},
-		"hard-linked file": {func(s *stores) {
-			s.put("/hot/d/f", "stays")
-			_, err := s.c.Link(s.Context(), "/hot/d/f", "/hot/d/g")
-			s.must(err)
-			s.hold(&proto.Policy{MoveTo: "/cold"})
-		}, files{"/hot/d/g": "stays"}, files{kept: "MONDAY", "/hot/d/f": "stays"}},
 		"copied": {func(s *stores) { s.job(job.Copy, "/hot/d", "/other/d", 0, verifying) },
 			files{log: "MONDAY"}, files{kept: "MONDAY", "/other/d/log": "MONDAY"}},
 		"moved on": {func(s *stores) {
@@ -97,12 +91,6 @@ func TestArchivedFiles(t *testing.T) {
 			s.job(job.Move, "/cold/hot", "/cold/x", 1)
 		},
 			files{log: "MONDAY"}, files{kept: "MONDAY"}},
-		"hard-linked symlink": {func(s *stores) {
-			_, err := s.c.Link(s.Context(), log, "/hot/second")
-			s.must(err)
-			s.job(job.Move, "/cold/hot/d", "/hot/d", 1)
-			s.hold(&proto.Policy{Pattern: "/hot/d", Expire: new(true)})
-		}, files{log: "", "/hot/second": "MONDAY"}, files{kept: "MONDAY"}},
 		"replaced by a file of equal length and time": {func(s *stores) {
 			s.must(s.c.WriteFile(s.Context(), "/other/log", []byte("FRIDAY"),
 				client.WithModTime(stat(s.T, s.c, kept).ModTime)))

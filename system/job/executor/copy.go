@@ -185,9 +185,6 @@ func (t *attempt) copyOverLink(
 	ctx context.Context, dir counterpart, name dfs.Path, s, link *dfs.FileStatus,
 ) (outcome, error) {
 	chain, err := jobclient.For(t.c).Archived(ctx, link)
-	if link.Links > 1 { // The link has other hard links, which still need the archived content.
-		chain = nil
-	}
 
 	source := slices.IndexFunc(chain, func(kept *dfs.FileStatus) bool { return kept.Path == name || kept.ID == s.ID })
 	if source >= 0 {

@@ -91,8 +91,7 @@ func (t *attempt) mayBeCached(ctx context.Context, s *dfs.FileStatus) (bool, err
 }
 
 // movable reports whether s can be archived, that is, moved to another under store and replaced by
-// a symbolic link. A file with several hard links cannot, because its other names would keep the
-// data in the old under store.
+// a symbolic link.
 func movable(s *dfs.FileStatus) bool {
-	return s.Completed && s.Symlink() == "" && s.Special() == "" && s.Links <= 1
+	return s.Completed && s.Symlink() == "" && s.Special() == ""
 }

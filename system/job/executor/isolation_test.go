@@ -157,15 +157,11 @@ func testCopiesStayPrivate(t *testing.T) {
 	f.done(copyAs(f.root, "/hot/team", "/cold/trap"))
 	f.private("/cold/trap")
 
-	// The superuser copies eve's tree onto ann's directory and onto a hard link.
-	write(t, f.eve, "/hot/eve/d/x", "/hot/eve/link", "/cold/eve/x")
-	_, err := f.root.Link(ctx, "/cold/victim", "/cold/eve/link")
-	f.ok(err, f.root.Rename(ctx, "/cold/d", "/cold/eve/d"))
+	// The superuser copies eve's tree onto ann's directory.
+	write(t, f.eve, "/hot/eve/d/x", "/cold/eve/x")
+	f.ok(f.root.Rename(ctx, "/cold/d", "/cold/eve/d"))
 	copyAs(f.root, "/hot/eve", "/cold/eve")
 	f.private("/cold/eve/d/e/f")
-	if s := stat(t, f.root, "/cold/victim"); s.Owner != "root" {
-		t.Errorf("the linked file now belongs to %s", s.Owner)
-	}
 
 	replaced := stat(t, f.root, "/cold/eve/x")
 	f.ok(f.root.Rename(ctx, "/cold/team", "/cold/eve/x"))

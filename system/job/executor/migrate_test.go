@@ -22,22 +22,17 @@ import (
 func attached(t *testing.T, c *client.Client, root dfs.Path) string {
 	t.Helper()
 	var out strings.Builder
-	firstLinks := map[dfs.InodeID]string{}
 	err := c.WalkDir(t.Context(), string(root), func(path string, s *dfs.FileStatus, err error) error {
 		if err != nil {
 			return err
 		}
 
 		name := root.Relative(s.Path)
-		if firstLinks[s.ID] == "" {
-			firstLinks[s.ID] = name
-		}
-
 		xattrs := maps.Clone(s.Xattr)
 		delete(xattrs, dfs.CopiedXattr)
 		u, err := admin.For(c).KnownUsage(t.Context(), s.Path)
-		fmt.Fprintf(&out, "%q is %q: %o %s:%s %d, pinned %t, replicas %d-%d, quota %d %d, %q\n",
-			name, firstLinks[s.ID], s.Mode, s.Owner, s.Group, s.ModTime.UnixNano(), s.Pinned,
+		fmt.Fprintf(&out, "%q: %o %s:%s %d, pinned %t, replicas %d-%d, quota %d %d, %q\n",
+			name, s.Mode, s.Owner, s.Group, s.ModTime.UnixNano(), s.Pinned,
 			s.ReplicationMin, s.ReplicationMax, u.GetQuotaInodes(), u.GetQuotaBytes(), xattrs)
 		return err
 	})
@@ -64,12 +59,11 @@ func testMigrationKeepsAttachments(t *testing.T) {
 	}
 
 	mount(t, c, "/m")
-	write(t, c, "/m/team/pinned", "/m/team/linked", "/m/late", "/m/sealed/f")
+	write(t, c, "/m/team/pinned", "/m/bound", "/m/late", "/m/sealed/f")
 
-	_, err := c.Link(ctx, "/m/team/linked", "/m/link")
-	must(err,
+	must(
 		c.Pin(ctx, "/m/team"),
-		c.SetAttr(ctx, "/m/link", client.Attributes{ReplicationMin: new(int32(1)), ReplicationMax: new(int32(3))}),
+		c.SetAttr(ctx, "/m/bound", client.Attributes{ReplicationMin: new(int32(1)), ReplicationMax: new(int32(3))}),
 		c.SetAttr(ctx, "/m/sealed", client.Attributes{Mode: new(uint32(0o555))}),
 		c.SetXattr(ctx, "/m/late", "user.dropped", []byte("x"), client.XattrAny),
 		admin.For(c).SetQuota(ctx, "/m", new(int64(100)), nil),

@@ -5,7 +5,6 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
@@ -63,7 +62,7 @@ func (t *attempt) checkMovable(ctx context.Context, s *dfs.FileStatus, target df
 		return nil
 	}
 	link, err := t.c.Stat(ctx, string(target))
-	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || (err == nil && (link.ID != own || link.Links > 1)) {
+	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || (err == nil && link.ID != own) {
 		return kept
 	}
 	return err
@@ -154,7 +153,7 @@ func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileS
 	if copied.ID != content.ID {
 		return t.remove(ctx, s, chain, how)
 	}
-	if left, err := fuseclient.For(t.c).Unlink(ctx, s.Path, how); err != nil || left != nil || len(chain) == 0 {
+	if err := t.c.Remove(ctx, string(s.Path), how); err != nil || len(chain) == 0 {
 		return err
 	}
 	return t.unmark(ctx, target)

@@ -245,10 +245,6 @@ func (t *attempt) protectCopy(ctx context.Context, s, made *dfs.FileStatus) erro
 	if made.SamePermissions(s) {
 		return nil
 	}
-	if made.Owner != s.Owner && made.Links > 1 {
-		return dfs.Errorf(dfs.AlreadyExists, "copy to", string(made.Path),
-			"it is a hard link to a file of %q, who does not own the source: remove it", made.Owner)
-	}
 
 	// The file does not go to the source's owner yet, because it still has its old content.
 	if user := t.c.Identity().User; made.Owner != s.Owner && made.Owner != user && !isPublic(s) {

@@ -154,12 +154,6 @@ const (
 	TableDirs Table = 'd'
 	// TableDirTimes maps directory ID -> when its entries last changed.
 	TableDirTimes Table = 'T'
-	// TableHardLink is the set of file ID ‖ inode ID of each additional hard link. The link that
-	// holds the file's own inode, called the primary link, is not listed.
-	TableHardLink Table = 'h'
-	// TablePrimarySwap maps file ID -> inode ID of one of the file's hard links, while the file's
-	// under-store object is being renamed to that link's path. A further byte marks it as stopped.
-	TablePrimarySwap Table = 'x'
 	// TableLock maps inode ID -> the file's locks and their owners.
 	TableLock Table = 'k'
 	// TableAccess maps an inode ID, a mount ID or 0 -> the latest time, in hours since 1970, at

@@ -196,8 +196,6 @@ func TestScopes(t *testing.T) {
 		"follow a link":    failure(c.Resolve(ctx, "/in/link")),
 		"rename inward":    c.Rename(ctx, "/inner", "/in/x"),
 		"rename outward":   c.Rename(ctx, "/in/file", "/x"),
-		"link inward":      failure(c.Link(ctx, "/inner", "/in/x")),
-		"link outward":     failure(c.Link(ctx, "/in/file", "/x")),
 		"claim a scope":    failure(c.As(dfs.Identity{User: "root", Scope: dfs.Scope{Path: "/"}}).Stat(ctx, "/inner")),
 		"write":            reader.WriteFile(ctx, "/in/file", data),
 		"remove":           reader.Remove(ctx, "/in/file", client.RemoveOptions{}),

@@ -60,10 +60,7 @@ func TestSharedMountsFollowTheMasters(t *testing.T) {
 	f.mustRun("auth", "group", "rm", "root", user)
 
 	general, dataset := f.mountShared(), f.mountShared("--profile", "dataset")
-	f.ok(os.WriteFile(general+"/team/linked", []byte("data"), 0o644))
-	f.ok(os.Link(general+"/team/linked", general+"/team/link"))
-
-	for _, path := range []string{general + "/team/linked", dataset + "/file", dataset + "/team/f"} {
+	for _, path := range []string{general + "/team/f", dataset + "/file", dataset + "/team/f"} {
 		f.wantAccess(true, member, "cat", path)
 		f.wantAccess(false, attackerUID, "cat", path)
 	}

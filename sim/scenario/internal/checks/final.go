@@ -353,8 +353,7 @@ func (j *Final) listStored(ctx context.Context, dir dfs.Path, all map[dfs.Path]b
 	return nil
 }
 
-// checkUsage compares the totals of every directory with a listing. It checks bytes only at the
-// root, because a file with several hard links counts in only one of their directories.
+// checkUsage compares the totals of every directory with a listing.
 func (j *Final) checkUsage(ctx context.Context) error {
 	before, err := admin.For(j.Client).KnownUsage(ctx, dfs.Root)
 	if err != nil {
@@ -362,7 +361,6 @@ func (j *Final) checkUsage(ctx context.Context) error {
 	}
 
 	listed, reported := map[dfs.Path]oracle.Totals{}, map[dfs.Path]oracle.Totals{}
-	lengths := map[dfs.InodeID]int64{}
 	err = j.Client.WalkDir(ctx, "/", func(_ string, s *dfs.FileStatus, err error) error {
 		if err != nil {
 			return err
@@ -375,14 +373,14 @@ func (j *Final) checkUsage(ctx context.Context) error {
 				sum.Directories++
 			} else {
 				sum.Files++
+				sum.Bytes += s.Length
 			}
 			listed[p] = sum
 		}
 
-		lengths[s.ID] = s.Length
 		if s.IsDir() && len(reported) < maxUsageChecks {
 			u, err := admin.For(j.Client).KnownUsage(ctx, s.Path)
-			reported[s.Path] = oracle.Totals{Files: u.GetFiles(), Directories: u.GetDirectories()}
+			reported[s.Path] = user.TotalsOf(u)
 			return err
 		}
 		return nil
@@ -394,12 +392,6 @@ func (j *Final) checkUsage(ctx context.Context) error {
 		return cmp.Or(err, errAfter)
 	}
 
-	root := listed[dfs.Root]
-	for _, length := range lengths {
-		root.Bytes += length
-	}
-
-	listed[dfs.Root] = root
 	reported[dfs.Root] = user.TotalsOf(after)
 	for _, p := range slices.Sorted(maps.Keys(reported)) {
 		oracle.Usage{Log: j.Run.Violations}.Check(p, reported[p], listed[p])

@@ -14,14 +14,12 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/filelock"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// This file has the operations that imitate applications on a FUSE mount: locks, hard links,
-// in-place changes and patterned reads. Most are short scripts in a scratch directory. A script
-// stops at its first error, so each step knows the exact state and no indeterminate outcome has to
-// be tracked.
+// This file has the operations that imitate applications on a FUSE mount: locks, in-place changes
+// and patterned reads. Most are short scripts in a scratch directory. A script stops at its first
+// error, so each step knows the exact state and no indeterminate outcome has to be tracked.
 
 // lock briefly locks one of two shared files, or a byte range of it. Lock leases assume that clocks
 // run at nearly the same rate, so mutual exclusion is not checked for a lock that is granted during
@@ -70,44 +68,6 @@ func lock(ctx context.Context, u *user.User) error {
 		filelock.For(u.Client).UnlockAll(ctx, s.ID, r.By)
 	}
 	return err
-}
-
-// link creates a hard link to a file, writes through the new link, and removes the file's original
-// name. The removal is the hard case, because the under store keeps the object under the original
-// name.
-func link(ctx context.Context, u *user.User) error {
-	dir := u.Scratch()
-	first := dir.Join("d").Join("first")
-	second := dir.Join("second")
-	third := dir.Join("third")
-	old, now := u.NewFile(first, 100), u.NewFile(second, 200)
-	return u.RunSteps("link", dir,
-		func() error { return u.Put(ctx, first, old) },
-		func() error { _, err := u.Client.Link(ctx, string(first), string(second)); return err },
-		func() error { return u.Put(ctx, second, now, client.WithOverwrite()) },
-		func() error { return u.ReadAndCheck(ctx, first, now) },
-		func() error { return u.Client.Rename(ctx, string(second), string(third)) },
-		func() error {
-			gone, _ := user.Choose(u, []dfs.Path{first, first.Parent()})
-			return u.Client.Remove(ctx, string(gone), client.RemoveOptions{Recursive: true})
-		},
-		func() error { return u.CheckAbsent(ctx, first) },
-		func() error {
-			if now.WrittenThrough() {
-				u.Run.CheckStored(u.ID, third, now)
-			}
-			return u.ReadAndCheck(ctx, third, now)
-		},
-		func() error { _, err := u.Client.Link(ctx, string(third), string(second)); return err },
-		func() error {
-			_, err := fuseclient.For(u.Client).Unlink(ctx, second, client.RemoveOptions{})
-			return err
-		},
-		func() error {
-			return u.Client.Copy(ctx, string(third), string(second), client.WithWriteType(dfs.WriteThrough))
-		},
-		func() error { return u.ReadAndCheck(ctx, second, now) },
-	)
 }
 
 // readRanges reads pieces of one of the user's files in a pattern that may trigger readahead.

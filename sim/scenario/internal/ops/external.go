@@ -80,13 +80,6 @@ var collisionRequests = []struct {
 	{"a new symbolic link", func(c *collision, ctx context.Context) error {
 		return c.Client.Symlink(ctx, "own", string(c.name), client.WithWriteType(c.WriteType()))
 	}},
-	{"a new hard link", func(c *collision, ctx context.Context) error {
-		if _, err := c.Client.Link(ctx, string(c.own), string(c.name)); err != nil {
-			return err
-		}
-		// Removing the original name makes Forebay move the object to the link's name.
-		return c.Client.Remove(ctx, string(c.own), client.RemoveOptions{})
-	}},
 	{"a write below it", func(c *collision, ctx context.Context) error {
 		// A client that follows links would explicitly overwrite the file in a link's target.
 		following := c.Client

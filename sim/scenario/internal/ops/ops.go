@@ -46,7 +46,6 @@ var ByName = map[string]Operation{
 	"fuse-stale":         onFUSE((*process).readStale),
 	"import":             importTree,
 	"job":                submitJob,
-	"link":               link,
 	"list":               list,
 	"load-metadata":      loadMetadata,
 	"locate":             locate,

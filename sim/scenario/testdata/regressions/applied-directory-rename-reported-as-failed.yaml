@@ -14,7 +14,6 @@ rate: 23.496729705927486
 mix:
     append: 6
     chmod: 1
-    link: 10
     list: 5
     mirror: 3
     mkdir: 24

@@ -1,7 +1,7 @@
 # forebay-lab run, format 1
 # name: moves-replace-foreign-objects
 # seed: 3
-# note: 'A hard link, and a rename of an unpersisted overwrite, each led Forebay to replace an object of another program.'
+# note: 'A rename of an unpersisted overwrite led Forebay to replace an object of another program.'
 
 description: profile external-writer
 masters: 3

@@ -14,7 +14,6 @@ rate: 35.30066583877577
 mix:
     job: 6
     contended-rename: 1
-    link: 2
     mkdir: 16
     movedir: 6
     overwrite: 24

@@ -339,7 +339,7 @@ func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
 
 	for _, path := range [...]string{
 		mutation.GetCreateFile().GetPath(), mutation.GetMakeDirectory().GetPath(), mutation.GetRemove().GetPath(),
-		mutation.GetRename().GetSource(), mutation.GetRename().GetTarget(), mutation.GetLinkFile().GetTarget(),
+		mutation.GetRename().GetSource(), mutation.GetRename().GetTarget(),
 	} {
 		if !strings.HasPrefix(path, "/") {
 			continue

@@ -164,8 +164,6 @@ func (s *Cache) NameHint(who *rpc.Caller, mutation *pb.Operation) *pb.NameHint {
 		path = dfs.Path(k.MakeDirectory.Path)
 	case *pb.Operation_Rename:
 		path = dfs.Path(k.Rename.Target)
-	case *pb.Operation_LinkFile:
-		path = dfs.Path(k.LinkFile.Target)
 	}
 
 	if path == "" || !s.c.Config.MetadataCache {

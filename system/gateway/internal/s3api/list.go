@@ -280,9 +280,7 @@ func (l *lister) earlierEntries(dir dfs.Path, from string, visit func(*dfs.FileS
 
 		s, err := l.statListed(dir.Join(from[:i]))
 		if err == nil {
-			named := *s
-			named.Name, named.Path = from[:i], dir.Join(from[:i]) // A hard link may be reported under another name.
-			err = visit(&named)
+			err = visit(s)
 		} else if object.IsAbsent(err) || dfs.IsKind(err, dfs.NameTooLong) {
 			err = nil
 		}

@@ -215,7 +215,7 @@ func (c *creation) locate(it *item) error {
 	case uint64(s.MountID) != c.source.DataMount:
 		return c.needsCopy(it, "it is in another under-store mount")
 	case !ufs.Inside(c.source.DataDir, s.UfsPath):
-		return c.needsCopy(it, "it is a hard link to a file outside the directory")
+		return c.needsCopy(it, "its content is outside the directory")
 	case s.UfsPath != ufs.Join(c.source.DataDir, it.path):
 		it.entry.Object = strings.TrimPrefix(s.UfsPath, c.source.DataDir+"/")
 	}

@@ -224,7 +224,7 @@ func (s *Service) GrantNames(
 	r inodestore.Reader, req *namespace.Request, op *proto.GetStatus, p dfs.Path, res *proto.Result,
 ) {
 	parent := p.Parent()
-	dir, _, err := s.State.Status(r, req, parent)
+	dir, err := s.State.Status(r, req, parent)
 	if err != nil || !dir.IsDir() || !namespace.MayRead(req, dir) || !op.TrustListing || op.SyncOverride ||
 		op.Path != string(p) {
 		return
@@ -277,17 +277,10 @@ func (s *Service) Pending(r inodestore.Reader, read Read) cachelease.Invalidatio
 		return cachelease.Invalidations{}
 	}
 
-	if read.Children && s.State.HasHardLinks() { // The entries can be links to files anywhere.
-		return s.Table.All()
-	}
-
 	dentries, err := namespace.Dentries(r, p)
 	below := dfs.InodeID(0)
 	if err == nil && read.Siblings {
 		below = dentries[len(dentries)-1].Parent
-	}
-	if err == nil && s.State.HasHardLinks() {
-		dentries, err = s.State.AppendPrimaryDentries(r, dentries)
 	}
 	if err != nil {
 		return s.Table.All()

@@ -113,7 +113,7 @@ func (v *Validator) directory(
 }
 
 func (v *Validator) checkPermission(who *proto.Identity, perm uint32, op string, dir dfs.Path) error {
-	_, _, err := v.Authorize(v.RequestFor(who), perm|namespace.PermSearch, op, dir)
+	_, err := v.Authorize(v.RequestFor(who), perm|namespace.PermSearch, op, dir)
 	return err
 }
 

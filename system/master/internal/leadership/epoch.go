@@ -57,19 +57,16 @@ func (e *Epoch) RequestFor(who *proto.Identity) *namespace.Request {
 	return &namespace.Request{Identity: rpc.IdentityFromProto(who), Superuser: e.Superuser}
 }
 
-// Authorize returns the inode at p if the requester has the given permissions on it. It also
-// returns the inode's own path, which differs from p if p is an additional hard link.
-func (e *Epoch) Authorize(
-	who *namespace.Request, want uint32, op string, p dfs.Path,
-) (n *inodestore.Inode, at dfs.Path, err error) {
+// Authorize returns the inode at p if the requester has the given permissions on it.
+func (e *Epoch) Authorize(who *namespace.Request, want uint32, op string, p dfs.Path) (n *inodestore.Inode, err error) {
 	err = e.State.View(func(r inodestore.Reader) error {
-		n, at, err = e.State.Status(r, who, p)
+		n, err = e.State.Status(r, who, p)
 		if err != nil {
 			return err
 		}
 		return namespace.CheckAccess(who, n, want, op, p)
 	})
-	return n, at, err
+	return n, err
 }
 
 // Every calls f periodically in its own goroutine until the leadership epoch ends. A slow call

@@ -162,7 +162,7 @@ func (s *Syncer) newLoad(
 // listable returns the inode at p and its usage. It fails if p is a directory that r may not list.
 func (s *Syncer) listable(r *namespace.Request, p dfs.Path) (n *inodestore.Inode, u namespace.Usage, err error) {
 	err = s.m.View(func(reader inodestore.Reader) error {
-		n, _, err = s.m.Status(reader, r, p)
+		n, err = s.m.Status(reader, r, p)
 		if err != nil || !n.IsDir() {
 			return err
 		}

@@ -24,14 +24,6 @@ import (
 
 var probeAtomicReplaces = host.NewProbe("an atomic write replaces a file")
 
-// hasLinks reports whether replacing the inode n would separate it from other names of its file.
-func hasLinks(n *inodestore.Inode) bool { return n != nil && (everLinked(n) || linkedFile(n) != 0) }
-
-// mayBeAtomic reports whether the create op can be atomic, given the file n at its path or nil.
-func mayBeAtomic(op *proto.CreateFile, n *inodestore.Inode) bool {
-	return op.Atomic && !op.Empty && (persistAfter(dfs.WriteType(op.WriteType)) == dfs.Persisted || !hasLinks(n))
-}
-
 // beginAtomic opens an atomic write to p, at which the lookup f has found a file or nothing.
 func (t *txn) beginAtomic(r *Request, f found, p dfs.Path, op *proto.CreateFile) (*inodestore.Inode, error) {
 	if err := t.e.checkTarget(r, f, p, op); err != nil {
@@ -88,9 +80,6 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 	}
 
 	c.Replaced = c.target.inode
-	if op.Overwrite && hasLinks(c.Replaced) && (!open.through() || linkedFile(c.Replaced) != 0) {
-		return c, dfs.Errorf(dfs.Conflict, what, string(p), "the file got a hard link during the write: write again")
-	}
 	if err := e.checkTargetAccess(r, c.target, p, op); err != nil {
 		return c, err
 	}

@@ -155,9 +155,6 @@ func (e *Evaluator) change(
 		if err != nil {
 			return dfs.Wrap(err, op, string(p))
 		}
-		if linkedFile(f.inode) != 0 {
-			return ErrPrimaryMoved
-		}
 
 		n := *f.inode
 		if err := r.onlyIf(&n, op, p); err != nil {
@@ -235,8 +232,6 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		case op.Name == "" || len(op.Name) > dfs.MaxNameBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d",
 				len(op.Name), dfs.MaxNameBytes)
-		case op.Name == linkXattr || op.Name == linkCountXattr:
-			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "the attribute %q is reserved", op.Name)
 		case !mayMark(&r, n, op):
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p),
 				"only the superuser may set %q, because tiering policies rely on it", op.Name)

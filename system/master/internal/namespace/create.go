@@ -17,11 +17,6 @@ import (
 type Outcome struct {
 	Proposal *Proposal
 	Inode    *inodestore.Inode // the inode as proposed; nil for a retry that got its recorded result
-	Path     dfs.Path          // the path that holds the file's inode, if the request named another hard link
-	// Left is set if a rename replaced one hard link of a file that has other links. It is the
-	// inode of that file, and LeftPath is the path at which the inode is stored.
-	Left     *inodestore.Inode
-	LeftPath dfs.Path
 }
 
 // Result returns the mutation's result in the compact form that is recorded for retries.
@@ -65,7 +60,8 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 		if err != nil {
 			return err
 		}
-		if mayBeAtomic(op, f.inode) {
+
+		if op.Atomic && !op.Empty {
 			out.Inode, err = t.beginAtomic(&r, f, p, op)
 			return err
 		}
@@ -113,7 +109,7 @@ func (e *Evaluator) findTarget(r *Request, p dfs.Path, op *proto.CreateFile) (fo
 	f, err := lookup(e.view, r, p)
 	if op.IfInode != 0 &&
 		(dfs.IsKind(err, dfs.NotDirectory) ||
-			(err == nil && (f.inode == nil || uint64(fileID(f.inode)) != op.IfInode))) {
+			(err == nil && (f.inode == nil || uint64(f.inode.ID) != op.IfInode))) {
 		return f, dfs.Errorf(dfs.Stale, "create", string(p), "the file was removed, renamed or replaced")
 	}
 	return f, dfs.Wrap(err, "create", string(p))
@@ -140,8 +136,6 @@ func (e *Evaluator) checkTargetAccess(r *Request, f found, p dfs.Path, op *proto
 		return dfs.Errorf(dfs.IsDirectory, what, string(p), "a directory has this name")
 	case !op.Overwrite:
 		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "the file exists, and overwriting was not requested")
-	case linkedFile(f.inode) != 0:
-		return ErrPrimaryMoved
 	case f.inode.Type == dfs.TypeSpecial:
 		return dfs.Errorf(dfs.AlreadyExists, what, string(p), "a special file (%s) has this name: remove it first",
 			f.inode.Target)
@@ -274,10 +268,9 @@ func (t *txn) newFile(
 	return n
 }
 
-// isContentless reports whether n is a symbolic link, a special file, or an additional hard link
-// that only refers to another inode.
+// isContentless reports whether n is a symbolic link or a special file.
 func isContentless(n *inodestore.Inode) bool {
-	return n.Type == dfs.TypeSymlink || n.Type == dfs.TypeSpecial || linkedFile(n) != 0
+	return n.Type == dfs.TypeSymlink || n.Type == dfs.TypeSpecial
 }
 
 // putOpenWrite records which session is writing a file. Any earlier writer of the file loses the
@@ -297,9 +290,6 @@ func (t *txn) beginWrite(r *Request, n *inodestore.Inode, w dfs.WriteType) {
 // overwrite opens a new version of an existing file. The current version stays readable until
 // Complete. Another client's open write is revoked, and its Complete will return Stale.
 func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (*inodestore.Inode, error) {
-	if linkedFile(f.inode) != 0 && t.fileRemoved(linkedFile(f.inode)) {
-		return nil, ErrPrimaryMoved // The link is dangling and will be purged shortly.
-	}
 	if err := t.e.checkTargetAccess(r, f, p, op); err != nil {
 		return nil, err
 	}

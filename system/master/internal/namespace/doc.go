@@ -33,8 +33,8 @@
 //   - Open writes say which session is writing which version of a file. Until a file's first
 //     write completes, its open write also records its parent and name.
 //   - The persist queue and the purge queue list the leader's background work.
-//   - Further tables hold file locks, access times, hard links, sessions, under-store mounts, and
-//     each directory's times and number of subdirectories.
+//   - Further tables hold file locks, access times, sessions, under-store mounts, and each
+//     directory's times and number of subdirectories.
 //   - Each directory's usage record has the totals of its tree and its quota (usage.go).
 //   - Each dataset snapshot has one record, and no inodes (snapshots.go).
 //   - Intents record the under-store operations that have been started but not finished.

@@ -227,12 +227,10 @@ type Request struct {
 	Session      dfs.SessionID
 	Sequence     uint64 // 0 for the master's own requests, which are not retried
 	AckedBelow   uint64
-	Lock         *PathLock   // the caller's path lock, which does not block this request
-	HasIntent    bool        // an intent record exists for this mutation, and the mutation's journal entry deletes it
-	Subject      Subject     // logged with the intent
-	MetadataOnly bool        // fail with ErrNeedsStore if an under store may have the files
-	File         dfs.InodeID // if not 0, fail with ErrPrimaryMoved unless the path resolves to this inode
-	Removing     dfs.Path    // a directory that is being removed; hard links below it do not keep a file alive
+	Lock         *PathLock // the caller's path lock, which does not block this request
+	HasIntent    bool      // an intent record exists for this mutation, and the mutation's journal entry deletes it
+	Subject      Subject   // logged with the intent
+	MetadataOnly bool      // fail with ErrNeedsStore if an under store may have the files
 	// Stored is the under store's entry for the inode after this mutation, if the caller has seen
 	// it.
 	Stored *ufs.Entry
@@ -438,10 +436,9 @@ type txn struct {
 	effects []effect
 	after   []func()
 	result  result
-	files   map[dfs.InodeID]*inodestore.Inode // changed files with hard links; nil means removed
-	dirs    map[dfs.InodeID]int               // changes to subdirectory counts
-	touched []*proto.DirectoryTime            // directories whose entries change
-	readErr error                             // a failed read, which aborts the operation
+	dirs    map[dfs.InodeID]int    // changes to subdirectory counts
+	touched []*proto.DirectoryTime // directories whose entries change
+	readErr error                  // a failed read, which aborts the operation
 
 	partial      bool // see endStep
 	bytes, sized int  // the size of the first sized effects

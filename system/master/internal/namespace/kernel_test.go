@@ -209,7 +209,7 @@ func (c *permissionComparison) operation(user string) (what string, forebayErr, 
 // read makes the metadata calls with which a client opens a file or lists a directory.
 func (c *permissionComparison) read(r Request, p dfs.Path) error {
 	return c.l.tee.View(func(s inodestore.Reader) error {
-		n, _, err := c.l.tee.Status(s, &r, p)
+		n, err := c.l.tee.Status(s, &r, p)
 		switch {
 		case err != nil:
 			return err

@@ -42,8 +42,6 @@ type Difference struct {
 // Differs reports whether a sync with the entry e would change n, which has the same name.
 func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 	switch {
-	case linkedFile(n) != 0:
-		return true // The link may be dangling.
 	case n.Writing && n.Version == 0:
 		return true
 	case Protected(n):
@@ -61,7 +59,7 @@ func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 // Protected reports whether a sync leaves n alone, because it is a mount point or has newer content
 // than the under store.
 func Protected(n *inodestore.Inode) bool {
-	return linkedFile(n) == 0 && (n.MountID != 0 || (n.Persist != dfs.Persisted && !n.IsDir()))
+	return n.MountID != 0 || (n.Persist != dfs.Persisted && !n.IsDir())
 }
 
 // ListingSync applies differences between a listing and the namespace to one directory.

@@ -294,10 +294,7 @@ func (e *Evaluator) mayLock(r *Request, op *proto.LockFile, what string) error {
 		return dfs.Wrap(err, what, op.Path)
 	}
 
-	file, err := e.view.resolveLinkOrSelf(f.inode)
-	if err != nil {
-		return dfs.Wrap(err, what, op.Path)
-	}
+	file := f.inode
 	if file.ID != dfs.InodeID(op.Inode) {
 		return dfs.Errorf(dfs.Stale, what, op.Path, "another file has the path now")
 	}
@@ -365,7 +362,7 @@ func (e *Evaluator) Unlocked(files []dfs.InodeID) []dfs.InodeID {
 // Locks returns the locks on the file at p. It needs the same permissions as Status. Call it inside
 // View.
 func (m *StateMachine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]dfs.HeldLock, error) {
-	n, _, err := m.Status(r, req, p)
+	n, err := m.Status(r, req, p)
 	if err != nil {
 		return nil, err
 	}

@@ -59,13 +59,10 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		}
 
 		if !f.inode.IsDir() {
-			return f, errBelowFile(t, f.inode, p)
+			return f, errBelowFile(f.inode, p)
 		}
 
-		if r.File == 0 && !allowed(r, f.inode, permExecute) {
-			// The permission check is skipped if r.File is set. In that case the client named
-			// another hard link to the file, and the caller has checked the permissions along that
-			// link's path.
+		if !allowed(r, f.inode, permExecute) {
 			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p),
 				"user %q may not search directory %q (mode %04o, owner %s:%s)",
 				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
@@ -81,9 +78,6 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		}
 	}
 
-	if r.File != 0 && (f.inode == nil || f.inode.ID != r.File) {
-		return f, ErrPrimaryMoved
-	}
 	if f.inode != nil {
 		return f, checkStubs(t, r, f.deepest, f.inode, p)
 	}
@@ -91,13 +85,9 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 }
 
 // errBelowFile returns the error for the path p, which continues below the file n.
-func errBelowFile(t tree, n *inodestore.Inode, p dfs.Path) error {
+func errBelowFile(n *inodestore.Inode, p dfs.Path) error {
 	err := dfs.Errorf(dfs.NotDirectory, "look up", string(p), "%q in the path is not a directory", n.Name)
-	if id := linkedFile(n); id != 0 {
-		n, _ = inodeByID(t, t.Record, id) // The lookup fails in any case.
-	}
-
-	if n != nil && n.Type == dfs.TypeSymlink {
+	if n.Type == dfs.TypeSymlink {
 		err.Detail += " but a symbolic link, which is not followed here: name its target"
 		err.Err = ErrSymlink
 	}
@@ -148,27 +138,17 @@ func listBytes(n *inodestore.Inode) int {
 	return size
 }
 
-// Status returns the inode at p and the path that holds the inode, which differs from p if p is an
-// additional hard link. req needs search permission on the ancestors, and none on the entry itself.
-// Call it inside View.
-func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, dfs.Path, error) {
+// Status returns the inode at p. req needs search permission on the ancestors, and none on the
+// entry itself. Call it inside View.
+func (m *StateMachine) Status(r inodestore.Reader, req *Request, p dfs.Path) (*inodestore.Inode, error) {
 	f, err := lookup(r, req, p)
 	if err == nil {
 		err = f.mustExist("status", p)
 	}
 	if err != nil {
-		return nil, p, dfs.Wrap(err, "status", string(p))
+		return nil, dfs.Wrap(err, "status", string(p))
 	}
-
-	n, at, err := resolveLink(r, f.inode, p)
-	if err != nil {
-		return nil, p, dfs.Wrap(err, "status", string(p))
-	}
-	if n == nil {
-		return nil, p, dfs.Errorf(dfs.NotFound, "status", string(p),
-			"it is a hard link to a file that no longer exists: remove the link")
-	}
-	return n, at, nil
+	return f.inode, nil
 }
 
 // Peek looks up p in the applied state without permission checks. n is nil if p does not exist.
@@ -268,10 +248,6 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 
 	if n.Target != "" {
 		s.Target = []byte(n.Target)
-	}
-	if everLinked(n) {
-		s.Links = uint32(1 + secondaryLinks(n))
-		s.Xattr = withoutLinkCount(n.Xattr)
 	}
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel

@@ -47,9 +47,6 @@ func (s *newFileSet) endPublish(id dfs.InodeID) { delete(s.publishing, id) }
 
 // neverStored reports whether it is certain that no version of n has reached the under store.
 func (s *newFileSet) neverStored(n *inodestore.Inode) bool {
-	if linkedFile(n) != 0 { // An additional hard link has no object of its own in the under store.
-		return true
-	}
 	return uint64(n.ID) >= s.firstID && !n.IsDir() && n.LastVersion == 1 && !n.Writing &&
 		n.Persist == dfs.ToBePersisted && !s.publishing[n.ID]
 }

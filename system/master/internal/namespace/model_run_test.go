@@ -3,11 +3,8 @@ package namespace
 import (
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"runtime"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -172,12 +169,6 @@ func (tr *trial) lead() {
 	tr.e, err = NewEvaluator(tr.h, m, tr.j, nil)
 	tr.must(err)
 	tr.must(tr.e.Bootstrap(background, "root", "root", "m1", "a:1"))
-	begun, err := m.Swaps()
-	tr.must(err)
-
-	for _, s := range begun {
-		tr.must(tr.e.EndSwap(background, nil, s))
-	}
 	tr.j.dieAfter(20+tr.rng.IntN(200), tr.rng.IntN(2) == 0)
 }
 
@@ -243,7 +234,6 @@ func (tr *trial) closeSession(i int) {
 	old := tr.sessions[i]
 	tr.retry(func() error { return tr.e.CloseSession(background, old.id) })
 	tr.model.closeSession(i)
-	tr.purge() // Purge the links of abandoned files.
 	_, err := tr.e.MakeDirectory(background,
 		Request{Identity: dfs.Identity{User: "root"}, Session: old.id, Sequence: old.sequence + 1}, "/zombie",
 		&proto.MakeDirectory{}, false)
@@ -325,7 +315,7 @@ func (tr *trial) step() {
 	user := []string{"root", "ann", "bob"}[tr.rng.IntN(3)]
 	session := tr.rng.IntN(len(tr.sessions))
 	p := randomPath(tr.rng)
-	switch tr.rng.IntN(17) {
+	switch tr.rng.IntN(15) {
 	case 0, 1:
 		recursive, mode := tr.rng.IntN(2) == 0, []uint32{0o755, 0o777, 0o1777, 0o700}[tr.rng.IntN(4)]
 		want := tr.model.mkdir(user, p, mode, recursive)
@@ -341,21 +331,13 @@ func (tr *trial) step() {
 		noReplace := tr.rng.IntN(4) == 0
 		want := tr.model.rename(user, p, to, noReplace)
 		tr.mutate(fmt.Sprintf("rename %s %s", p, to), user, session, want, func(r Request) (Outcome, error) {
-			return withPrimarySwap(tr.e, func() (Outcome, error) {
-				return tr.e.Rename(background, r, p, to, &proto.Rename{NoReplace: noReplace}, nil)
-			}, p, to)
+			return tr.e.Rename(background, r, p, to, &proto.Rename{NoReplace: noReplace}, nil)
 		}, nil)
 	case 10:
 		recursive := tr.rng.IntN(3) == 0
 		want := tr.model.remove(user, p, recursive)
-		if want == 0 && recursive {
-			tr.swapPrimariesOut(p)
-		}
-
 		tr.mutate("remove "+string(p), user, session, want, func(r Request) (Outcome, error) {
-			return withPrimarySwap(tr.e, func() (Outcome, error) {
-				return tr.e.Remove(background, r, p, &proto.Remove{Recursive: recursive}, nil)
-			}, p)
+			return tr.e.Remove(background, r, p, &proto.Remove{Recursive: recursive}, nil)
 		}, nil)
 
 		if want == 0 && recursive {
@@ -371,93 +353,10 @@ func (tr *trial) step() {
 		}
 	case 14:
 		tr.persistOne()
-	case 15, 16:
-		to := randomPath(tr.rng)
-		want := tr.model.link(user, p, to)
-		tr.mutate(fmt.Sprintf("link %s %s", p, to), user, session, want, func(r Request) (Outcome, error) {
-			return tr.e.Link(background, r, p, to)
-		}, nil)
-	}
-}
-
-// swapPrimariesOut moves the inodes of hard-linked files from paths inside dir to their links
-// outside it, as the leader does before it removes a directory.
-func (tr *trial) swapPrimariesOut(dir dfs.Path) {
-	tr.retry(func() error {
-		var files []dfs.Path
-		var walk func(id dfs.InodeID, p dfs.Path)
-		walk = func(id dfs.InodeID, p dfs.Path) {
-			_ = tr.store.List(id, "", func(n *inodestore.Inode) bool {
-				if n.IsDir() {
-					walk(n.ID, p.Join(n.Name))
-				} else if SecondaryLinks(n) > 0 {
-					files = append(files, p.Join(n.Name))
-				}
-				return true
-			})
-		}
-
-		if n, _, _, err := tr.m.Peek(dir); err != nil || n == nil || !n.IsDir() {
-			return err
-		} else {
-			walk(n.ID, dir)
-		}
-
-		for _, file := range files {
-			if err := swapPrimary(tr.e, file, dir); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
-// withPrimarySwap runs op. If op fails with ErrPrimaryLink, withPrimarySwap moves the inodes at the
-// given paths to other hard links and retries, as the leader does.
-func withPrimarySwap(e *Evaluator, op func() (Outcome, error), names ...dfs.Path) (Outcome, error) {
-	for {
-		out, err := op()
-		if !errors.Is(err, ErrPrimaryLink) {
-			return out, err
-		}
-		for _, p := range names {
-			if err := swapPrimary(e, p, ""); err != nil {
-				return out, err
-			}
-		}
-	}
-}
-
-// atPrimary runs op at the primary link of the file that p names, as the leader does.
-func atPrimary(
-	m *StateMachine, r Request, p dfs.Path, op func(r Request, at dfs.Path) (Outcome, error),
-) (Outcome, error) {
-	for {
-		at, id := m.PrimaryPath(&r, p)
-		r := r
-		r.File = id
-		out, err := op(r, at)
-		if !errors.Is(err, ErrPrimaryMoved) {
-			return out, err
-		}
-		runtime.Gosched() // Wait for pending proposals to be applied.
-	}
-}
-
-// settleLinks waits for the mutations in flight if p may be a hard link. The leader resolves hard
-// links in the applied state, so it could order an operation on p before those mutations, while the
-// model assumes the order in which they were sent.
-func (tr *trial) settleLinks(p dfs.Path) {
-	at, _ := tr.m.PrimaryPath(&Request{Identity: dfs.Identity{User: "root"}, Superuser: "root"}, p)
-	if at != p || slices.ContainsFunc(tr.pending, func(f *inFlight) bool {
-		return strings.HasPrefix(f.name, "link ") || strings.HasPrefix(f.name, "rename ")
-	}) {
-		tr.drain()
 	}
 }
 
 func (tr *trial) create(user string, session int, p dfs.Path) {
-	tr.settleLinks(p)
 	overwrite, recursive := tr.rng.IntN(2) == 0, tr.rng.IntN(3) == 0
 	w := dfs.WriteMustCache
 	if tr.mounted {
@@ -476,11 +375,9 @@ func (tr *trial) create(user string, session int, p dfs.Path) {
 	}
 
 	tr.mutate("create "+string(p), user, session, want, func(r Request) (Outcome, error) {
-		return atPrimary(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
-			return tr.e.Create(background, r, p, &proto.CreateFile{
-				Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: proto.WriteType(w),
-				ReplicationMin: int32(w) % 2,
-			})
+		return tr.e.Create(background, r, p, &proto.CreateFile{
+			Mode: 0o644, Overwrite: overwrite, Recursive: recursive, WriteType: proto.WriteType(w),
+			ReplicationMin: int32(w) % 2,
 		})
 	}, learn)
 
@@ -503,10 +400,6 @@ func (tr *trial) endWrite(user string, session int) {
 	}
 
 	if tr.rng.IntN(4) == 0 {
-		if len(b.node.names) > 1 {
-			defer tr.purge() // If the file is deleted, purge its other links.
-		}
-
 		want := tr.model.abandon(user, session, b.node, b.version)
 		tr.mutate(fmt.Sprintf("abandon node %d v%d", b.node.id, b.version), user, session, want, func(
 			r Request,
@@ -528,7 +421,6 @@ func (tr *trial) endWrite(user string, session int) {
 }
 
 func (tr *trial) change(user string, session int, p dfs.Path) {
-	tr.settleLinks(p)
 	op := &proto.SetAttribute{}
 	var want dfs.Kind
 	switch tr.rng.IntN(3) {
@@ -547,9 +439,7 @@ func (tr *trial) change(user string, session int, p dfs.Path) {
 	}
 
 	tr.mutate("set "+string(p), user, session, want, func(r Request) (Outcome, error) {
-		return atPrimary(tr.m, r, p, func(r Request, p dfs.Path) (Outcome, error) {
-			return tr.e.SetAttribute(background, r, p, op, nil)
-		})
+		return tr.e.SetAttribute(background, r, p, op, nil)
 	}, nil)
 }
 
@@ -577,12 +467,6 @@ func (tr *trial) tree() string {
 	walk = func(id dfs.InodeID, path string) {
 		tr.must(tr.store.List(id, "", func(n *inodestore.Inode) bool {
 			name := n.Name
-			n, _ = tr.m.Resolve(tr.store, n, "")
-			if n == nil {
-				fmt.Fprintf(&b, "%s/%s is dangling\n", path, name)
-				return true
-			}
-
 			fmt.Fprintf(&b, "%s/%s dir=%v v%d/%d len=%d mode=%o %s:%s writing=%v\n",
 				path, name, n.IsDir(), n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Writing)
 			if n.IsDir() {
@@ -631,24 +515,6 @@ func checkRecords(t *testing.T, m *StateMachine) {
 	}
 
 	walk(dfs.RootID)
-	names := map[dfs.InodeID]int{}
-	for _, n := range located {
-		if id := linkedFile(n); id != 0 {
-			names[id]++
-			if value, _ := m.store.Record(inodestore.TableHardLink, linkKey(id, n.ID)); value == nil ||
-				located[id] == nil {
-				t.Errorf("secondary link %d %q: its record is %v, its file %+v", n.ID, n.Name, value, located[id])
-			}
-		}
-	}
-
-	for _, n := range located {
-		if names[n.ID] != secondaryLinks(n) {
-			t.Errorf("inode %d %q: it counts %d secondary links but has %d",
-				n.ID, n.Name, secondaryLinks(n), names[n.ID])
-		}
-	}
-
 	checkUsage(t, m, located)
 	dirs := map[dfs.InodeID]uint64{}
 	for _, n := range located {
@@ -674,17 +540,12 @@ func checkRecords(t *testing.T, m *StateMachine) {
 			return err == nil && found && n.Writing && open.version == n.LastVersion &&
 				open.location == location{n.Parent, n.Name}
 		},
-		inodestore.TableDirs:    func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
-		inodestore.TableUsage:   func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
-		inodestore.TableQuota:   func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
-		inodestore.TableListing: func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() && !n.Loaded },
-		inodestore.TableHardLink: func(n *inodestore.Inode, key []byte) bool {
-			link := located[dfs.InodeID(keyID(key[8:]))]
-			return link != nil && linkedFile(link) == n.ID
-		},
-		inodestore.TableLock:        func(n *inodestore.Inode, _ []byte) bool { return !n.IsDir() },
-		inodestore.TablePurgeQueue:  func(*inodestore.Inode, []byte) bool { return false },
-		inodestore.TablePrimarySwap: func(*inodestore.Inode, []byte) bool { return false },
+		inodestore.TableDirs:       func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
+		inodestore.TableUsage:      func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
+		inodestore.TableQuota:      func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
+		inodestore.TableListing:    func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() && !n.Loaded },
+		inodestore.TableLock:       func(n *inodestore.Inode, _ []byte) bool { return !n.IsDir() },
+		inodestore.TablePurgeQueue: func(*inodestore.Inode, []byte) bool { return false },
 	} {
 		_ = m.store.Records(table, nil, nil, func(key, _ []byte) bool {
 			if n := located[dfs.InodeID(keyID(key))]; n == nil || !fits(n, key) {

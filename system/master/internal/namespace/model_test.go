@@ -20,7 +20,8 @@ type model struct {
 
 type node struct {
 	id       int // a model ID, not an inode ID
-	names    []modelDentry
+	parent   *node
+	name     string
 	children map[string]*node // nil for files
 	mode     uint32
 	owner    string
@@ -30,12 +31,6 @@ type node struct {
 	writing  bool
 	length   int64
 	deleted  bool
-}
-
-// modelDentry is one name of a node.
-type modelDentry struct {
-	parent *node
-	name   string
 }
 
 type writeKey struct {
@@ -114,13 +109,7 @@ func (m *model) add(parent *node, name, user string, mode uint32, dir bool) *nod
 
 func (n *node) addName(parent *node, name string) {
 	parent.children[name] = n
-	n.names = append(n.names, modelDentry{parent, name})
-}
-
-// removeName removes one of n's names.
-func (n *node) removeName(parent *node, name string) {
-	delete(parent.children, name)
-	n.names = slices.DeleteFunc(n.names, func(h modelDentry) bool { return h == modelDentry{parent, name} })
+	n.parent, n.name = parent, name
 }
 
 // parents creates the missing ancestors of p.
@@ -232,28 +221,17 @@ func (m *model) endWrite(n *node, version uint32) {
 	}
 }
 
-// unlink removes a node with all of its names. The model has no purge queue, so the test purges
-// after each removal.
+// unlink removes a node. The model has no purge queue, so the test purges after each removal.
 func (m *model) unlink(n *node) {
-	for _, h := range slices.Clone(n.names) {
-		n.removeName(h.parent, h.name)
-	}
+	delete(n.parent.children, n.name)
 	m.forget(n)
-}
-
-// dropLink removes one name, and deletes the node if it was the last.
-func (m *model) dropLink(n, parent *node, name string) {
-	n.removeName(parent, name)
-	if len(n.names) == 0 {
-		m.forget(n)
-	}
 }
 
 func (m *model) forget(n *node) {
 	n.deleted = true
 	delete(m.writes, writeKey{n, n.last})
-	for name, child := range n.children {
-		m.dropLink(child, n, name)
+	for _, child := range n.children {
+		m.forget(child)
 	}
 }
 
@@ -284,31 +262,7 @@ func (m *model) remove(user string, p dfs.Path, recursive bool) dfs.Kind {
 		return dfs.NotEmpty
 	}
 
-	m.dropLink(n, parent, p.Name())
-	return 0
-}
-
-func (m *model) link(user string, from, to dfs.Path) dfs.Kind {
-	n, kind := m.existing(user, from)
-	if kind != 0 {
-		return kind
-	}
-
-	target, last, missing, kind := m.find(user, to)
-	switch {
-	case kind != 0:
-		return kind
-	case n.dir():
-		return dfs.PermissionDenied
-	case target != nil:
-		return dfs.AlreadyExists
-	case missing > 1:
-		return dfs.NotFound
-	case !last.may(user, 3), user != "root" && user != n.owner && !n.may(user, 6):
-		return dfs.PermissionDenied
-	}
-
-	n.addName(last, to.Name())
+	m.unlink(n)
 	return 0
 }
 
@@ -333,7 +287,7 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 		return kind
 	case missing > 1:
 		return dfs.NotFound
-	case target == n && (from == to || !noReplace):
+	case target == n:
 		return 0
 	case target == nil && !last.may(user, 3):
 		return dfs.PermissionDenied
@@ -352,10 +306,10 @@ func (m *model) rename(user string, from, to dfs.Path, noReplace bool) dfs.Kind 
 	}
 
 	if target != nil {
-		m.dropLink(target, last, to.Name())
+		m.unlink(target)
 	}
 
-	n.removeName(parent, from.Name())
+	delete(parent.children, from.Name())
 	n.addName(last, to.Name())
 	return 0
 }

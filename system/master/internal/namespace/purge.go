@@ -121,8 +121,7 @@ func (e *Evaluator) nextToPurge(limit int) (pages []*purgePage, err error) {
 		page := &purgePage{dir: dfs.InodeID(keyID(key))}
 		fault = e.readPurgePage(page, limit)
 		pages, limit = append(pages, page), limit-len(page.entries)-1
-		// Hard links tie directories together, and a transaction does not see its own effects.
-		return fault == nil && limit > 0 && !e.m.HasHardLinks()
+		return fault == nil && limit > 0
 	})
 	return pages, cmp.Or(err, fault)
 }
@@ -169,7 +168,7 @@ type purge struct {
 	position       purgePosition
 }
 
-// full reports whether the transaction must end. Files with many hard links can make it large.
+// full reports whether the transaction must end.
 func (p *purge) full() bool {
 	return p.removed >= p.limit || p.t.effectBytes() > stepBytes
 }
@@ -178,21 +177,6 @@ func (p *purge) full() bool {
 func (p *purge) page(page *purgePage) error {
 	t := p.t
 	key := idKey(uint64(page.dir))
-
-	if t.e.m.HasHardLinks() { // The queue also holds removed files with secondary links.
-		links, err := t.e.linksOf(page.dir)
-		for i := 0; i < len(links) && err == nil; i++ {
-			if p.full() {
-				return nil
-			}
-			err = t.purgeLink(page.dir, links[i])
-			p.removed++
-		}
-
-		if err != nil {
-			return err
-		}
-	}
 
 	for _, n := range page.entries {
 		if p.full() {
@@ -230,9 +214,6 @@ func (p *purge) page(page *purgePage) error {
 // directory. For example, a writer can complete one, which adds records that must be deleted with
 // it.
 func (p *purge) current(n *inodestore.Inode) (*inodestore.Inode, error) {
-	if latest, changed := p.t.files[n.ID]; changed {
-		return latest, nil
-	}
 	if !n.Writing && !needsLocation(n) {
 		return n, nil
 	}

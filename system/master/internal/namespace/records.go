@@ -111,12 +111,11 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 }
 
 // needsLocation reports whether n needs a record in TableLocation, which lets it be found by ID.
-// All directories do, and so do completed files that background work or a hard link refers to by
-// ID. A file whose first write has not completed is found through its record in TableOpenWrite,
-// which saves one record per create.
+// All directories do, and so do completed files that background work refers to by ID. A file whose
+// first write has not completed is found through its record in TableOpenWrite, which saves one
+// record per create.
 func needsLocation(n *inodestore.Inode) bool {
-	return n.IsDir() ||
-		(n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || replicated(n) || everLinked(n)))
+	return n.IsDir() || (n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || replicated(n)))
 }
 
 // replicated reports whether n is listed in TableReplicas, as a file with content and replication

@@ -47,13 +47,9 @@ func (e *Evaluator) Remove(
 			return err
 		}
 
-		t.result.inode = fileID(n)
+		t.result.inode = n.ID
 		t.result.count = 1
 		t.touch(n.Parent)
-		if linkedFile(n) != 0 {
-			return t.removeLink(n, &out)
-		}
-
 		t.drop(n)
 		if onRemoved != nil && !n.IsDir() {
 			t.then(func() { onRemoved(n) })
@@ -63,22 +59,6 @@ func (e *Evaluator) Remove(
 		return nil
 	})
 	return out, err
-}
-
-// removeLink removes the secondary link n, and describes its file in out.
-func (t *txn) removeLink(n *inodestore.Inode, out *Outcome) (err error) {
-	t.drop(n)
-	out.Inode = t.files[linkedFile(n)]
-	if out.Inode == nil {
-		out.Inode = n // The link was dangling.
-		return nil
-	}
-
-	out.Path, err = pathOf(t.e.view, t.e.view.Record, out.Inode)
-	if dfs.IsKind(err, dfs.NotFound) { // The file is in a removed directory.
-		return nil
-	}
-	return err
 }
 
 // unload marks p's parent as not loaded from the under store. A cache-only removal leaves p in the
@@ -124,19 +104,13 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 		return nil, dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may discard settings")
 	case op.Directory && !f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.NotDirectory, what, string(p), "it is a file")
-	case op.CacheOnly && IsLinked(f.inode):
-		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p),
-			"it has hard links, which the under store does not have: remove those first, or run 'forebay fs free'")
 	case op.File && f.inode.IsDir():
 		return nil, dfs.Errorf(dfs.IsDirectory, what, string(p), "it is a directory: remove it recursively")
 	}
 
-	file, err := e.view.resolveLinkOrSelf(f.inode)
+	err = r.onlyIf(f.inode, what, p)
 	if err == nil {
-		err = r.onlyIf(file, what, p)
-	}
-	if err == nil {
-		err = checkUnlink(r, f.parent, file, what, p)
+		err = checkUnlink(r, f.parent, f.inode, what, p)
 	}
 	if err == nil && f.inode.IsDir() {
 		err = e.snapshots.CheckMovable(what, p)
@@ -147,10 +121,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 	if err != nil {
 		return nil, err
 	}
-	if !f.inode.IsDir() {
-		return f.inode, e.checkLastLink(f.inode, r.Removing)
-	}
-	if op.Recursive && !op.Prune {
+	if !f.inode.IsDir() || (op.Recursive && !op.Prune) {
 		return f.inode, nil
 	}
 
@@ -165,17 +136,6 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 func (t *txn) drop(n *inodestore.Inode) {
 	key := idKey(uint64(n.ID))
 	t.deleteInode(n)
-
-	switch {
-	case linkedFile(n) != 0:
-		t.dropLink(n)
-	case everLinked(n):
-		t.trackLinked(n.ID, nil)
-		t.deleteRecord(inodestore.TablePrimarySwap, key)
-		if secondaryLinks(n) > 0 { // Purge deletes the remaining links.
-			t.putRecord(inodestore.TablePurgeQueue, key, []byte{})
-		}
-	}
 
 	if needsLocation(n) {
 		t.deleteRecord(inodestore.TableLocation, key)

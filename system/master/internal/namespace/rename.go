@@ -33,7 +33,7 @@ func (e *Evaluator) Rename(
 			return err
 		}
 
-		t.result.inode = fileID(plan.source)
+		t.result.inode = plan.source.ID
 		t.result.version = plan.source.Version
 		out.Inode = plan.source
 		if plan.same {
@@ -42,15 +42,7 @@ func (e *Evaluator) Rename(
 
 		if plan.replaced != nil {
 			t.drop(plan.replaced)
-			if id := linkedFile(plan.replaced); id != 0 {
-				out.Left = t.files[id]
-				if out.Left != nil {
-					out.LeftPath, err = pathOf(e.view, e.view.Record, out.Left)
-					if err != nil && !dfs.IsKind(err, dfs.NotFound) {
-						return err
-					}
-				}
-			} else if !plan.replaced.IsDir() && onReplaced != nil {
+			if !plan.replaced.IsDir() && onReplaced != nil {
 				t.then(func() { onReplaced(plan.replaced) })
 			}
 		}
@@ -205,15 +197,15 @@ func (t *txn) relocate(moved *inodestore.Inode) error {
 }
 
 // renamePlan is a checked rename, valid while e.mu is held. replaced is the existing target, or
-// nil. same means that both paths are links to one file, so there is nothing to do.
+// nil. same means that the two paths are equal, so there is nothing to do.
 type renamePlan struct {
 	source, replaced, parent *inodestore.Inode
 	same                     bool
 }
 
 // CheckRename returns the inode that Rename would move, or the error that it would return. It
-// returns nil if both paths are links to one file. A path lock keeps the result valid, except that
-// an open write of the source may complete.
+// returns nil if the two paths are equal. A path lock keeps the result valid, except that an open
+// write of the source may complete.
 func (e *Evaluator) CheckRename(r Request, from, to dfs.Path, noReplace bool) (source *inodestore.Inode, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -238,10 +230,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		err = src.mustExist(what, from)
 	}
 	if err == nil {
-		_, err = e.view.resolveLink(src.inode)
-	}
-	if err == nil {
-		err = e.view.checkUnlinkName(r, src.parent, src.inode, what, from)
+		err = checkUnlink(r, src.parent, src.inode, what, from)
 	}
 	if err != nil {
 		return plan, dfs.Wrap(err, what, string(from))
@@ -273,8 +262,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		return plan, err
 	}
 
-	// As in rename(2), two links to one file are left unchanged.
-	plan.same = dst.inode != nil && fileID(dst.inode) == fileID(src.inode) && (from == to || !noReplace)
+	plan.same = from == to
 	if plan.same {
 		return plan, nil
 	}
@@ -290,24 +278,18 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 		if err := checkMove(r, &src, plan.parent, from); err != nil {
 			return plan, err
 		}
-		return plan, cmp.Or(e.checkRenameQuota(r, &plan, to), e.checkLastLink(src.inode, ""))
+		return plan, e.checkRenameQuota(r, &plan, to)
 	}
 
 	plan.replaced = dst.inode
-	if r.OnlyIf != nil {
-		file, err := e.view.resolveLinkOrSelf(dst.inode)
-		if err == nil {
-			err = r.onlyIf(file, what, to)
-		}
-		if err != nil {
-			return plan, err
-		}
+	if err := r.onlyIf(dst.inode, what, to); err != nil {
+		return plan, err
 	}
 
 	if noReplace {
 		return plan, dfs.Errorf(dfs.AlreadyExists, what, string(to), "it exists, and replacing it was not requested")
 	}
-	if err := e.view.checkUnlinkName(r, plan.parent, dst.inode, what, to); err != nil {
+	if err := checkUnlink(r, plan.parent, dst.inode, what, to); err != nil {
 		return plan, err
 	}
 	if err := checkMove(r, &src, plan.parent, from); err != nil {
@@ -316,20 +298,7 @@ func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (r
 	if err := e.checkReplace(src.inode, dst.inode, to); err != nil {
 		return plan, err
 	}
-	if err := e.checkLastLink(dst.inode, ""); err != nil {
-		return plan, err
-	}
-	return plan, cmp.Or(e.checkRenameQuota(r, &plan, to), e.checkLastLink(src.inode, ""))
-}
-
-// checkUnlinkName checks that r may remove or rename the entry n. If n is an additional hard link,
-// the sticky-bit check uses the owner of the file that n refers to.
-func (o *overlay) checkUnlinkName(r *Request, parent, n *inodestore.Inode, what string, p dfs.Path) error {
-	file, err := o.resolveLinkOrSelf(n)
-	if err != nil {
-		return err
-	}
-	return checkUnlink(r, parent, file, what, p)
+	return plan, e.checkRenameQuota(r, &plan, to)
 }
 
 // checkMove checks that r may give a directory another parent, which needs write permission on the

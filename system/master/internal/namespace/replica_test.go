@@ -103,7 +103,7 @@ func dump(t testing.TB, m *StateMachine) string {
 		inodestore.TableMeta, inodestore.TableLocation, inodestore.TableSession,
 		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TablePurgeQueue, inodestore.TableIntent,
 		inodestore.TableReplicas, inodestore.TableJob, inodestore.TableLock, inodestore.TableAccess,
-		inodestore.TableHardLink, inodestore.TablePrimarySwap, inodestore.TableDirs, inodestore.TableUsage,
+		inodestore.TableDirs, inodestore.TableUsage,
 		inodestore.TableQuota, inodestore.TableListing, inodestore.TablePin,
 	} {
 		if err := m.store.Records(table, nil, nil, func(k, v []byte) bool {
@@ -130,7 +130,7 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 	ctx := context.Background()
 	var out Outcome
 	var err error
-	switch rng.IntN(10) {
+	switch rng.IntN(8) {
 	case 0, 1:
 		out, err = l.e.MakeDirectory(ctx, r, path(),
 			&proto.MakeDirectory{Mode: 0o755, Recursive: rng.IntN(2) == 0}, false)
@@ -146,26 +146,18 @@ func (l *leader) mutateRandomly(rng *rand.Rand, r Request) error {
 		id, v, _ := out.Proposal.Result()
 		switch rng.IntN(6) {
 		case 0: // Leave the write open.
-		case 1: // Abandoning a file that was never completed removes all of its links.
-			_, _ = l.e.Link(ctx, own, p, path())
+		case 1:
 			_, err = l.e.Abandon(ctx, own, &proto.AbandonFile{Inode: uint64(id), Version: v})
 		default:
 			_, err = l.e.Complete(ctx, committed(l.e, own, id, ""),
 				&proto.CompleteFile{Inode: uint64(id), Version: v, Length: int64(rng.IntN(100))}, nil)
 		}
 	case 4:
-		from, to := path(), path()
-		out, err = withPrimarySwap(l.e, func() (Outcome, error) {
-			return l.e.Rename(ctx, r, from, to, &proto.Rename{}, nil)
-		}, from, to)
+		out, err = l.e.Rename(ctx, r, path(), path(), &proto.Rename{}, nil)
 	case 5:
 		p := path()
 		recursive := rng.IntN(2) == 0
-		out, err = withPrimarySwap(l.e, func() (Outcome, error) {
-			return l.e.Remove(ctx, r, p, &proto.Remove{Recursive: recursive}, nil)
-		}, p)
-	case 8, 9:
-		out, err = l.e.Link(ctx, r, path(), path())
+		out, err = l.e.Remove(ctx, r, p, &proto.Remove{Recursive: recursive}, nil)
 	case 6:
 		pinned := rng.IntN(2) == 0
 		out, err = l.e.SetAttribute(ctx, r, path(), &proto.SetAttribute{Pinned: &pinned}, nil)

@@ -99,7 +99,7 @@ func (e *Evaluator) checkPersist(r Request, p dfs.Path, stored *ufs.Entry) error
 	case n.Replaces != "" || AttributesChanged(n, *stored): // Otherwise it is the writer's earlier attempt.
 		err = checkOwnerOrAccess(&r, AsStored(n, *stored), permWrite, what, p)
 	}
-	if err != nil || (stored != nil && hasLinks(f.inode)) { // The writer may have used another link.
+	if err != nil {
 		return err
 	}
 	return e.checkAncestors(&r, f.deepest, p)

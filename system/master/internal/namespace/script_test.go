@@ -2,7 +2,6 @@ package namespace
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sort"
 	"strconv"
@@ -185,7 +184,7 @@ func (s *script) run(verb string, args []string, opts map[string]string) (string
 	p := s.path(args, 0)
 	if f, ok := map[string]func(dfs.Path, []string, map[string]string) (string, error){
 		"mkdir": s.mkdir, "create": s.create, "complete": s.complete, "abandon": s.abandon, "put": s.put, "rm": s.rm,
-		"mv": s.mv, "ln": s.ln,
+		"mv": s.mv,
 		"ls": s.ls, "stat": s.stat, "set": s.set, "xattr": s.xattr, "mount": s.mount, "unmount": s.unmount,
 		"change-mount": s.changeMount, "sync": s.sync,
 		"persisted": s.persisted, "persist": s.persist, "tables": s.tables, "find": s.find,
@@ -306,49 +305,15 @@ func (s *script) rm(p dfs.Path, args []string, _ map[string]string) (string, err
 		CacheOnly: flag(args, "cache-only"),
 	}
 	_, err := s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.onFreed))
-	if errors.Is(err, ErrPrimaryLink) {
-		if err = swapPrimary(s.e, p, ""); err == nil {
-			_, err = s.wait(s.e.Remove(s.ctx(), s.request(), p, op, s.onFreed))
-		}
-	}
 	return "", err
 }
 
 func (s *script) mv(p dfs.Path, args []string, _ map[string]string) (string, error) {
-	rename := func() error {
-		_, err := s.wait(s.e.Rename(s.ctx(), s.request(), p, s.path(args, 1),
-			&proto.Rename{NoReplace: flag(args, "-n")}, s.onFreed))
-		return err
-	}
-
-	err := rename()
-	if errors.Is(err, ErrPrimaryLink) {
-		if err = errors.Join(swapPrimary(s.e, p, ""), swapPrimary(s.e, s.path(args, 1), "")); err == nil {
-			err = rename()
-		}
-	}
-
+	_, err := s.wait(s.e.Rename(s.ctx(), s.request(), p, s.path(args, 1),
+		&proto.Rename{NoReplace: flag(args, "-n")}, s.onFreed))
 	if len(s.removed) > 0 && err == nil {
 		return "replaced " + s.freed(), nil
 	}
-	return "", err
-}
-
-// swapPrimary makes another link the primary link of the file at p, as the leader does before it
-// removes p.
-func swapPrimary(e *Evaluator, p, removing dfs.Path) error {
-	s, needed, err := e.PlanSwap(p, removing)
-	if err != nil || !needed {
-		return err
-	}
-	if err := e.BeginSwap(context.Background(), nil, s); err != nil {
-		return err
-	}
-	return e.EndSwap(context.Background(), nil, s)
-}
-
-func (s *script) ln(p dfs.Path, args []string, _ map[string]string) (string, error) {
-	_, err := s.wait(s.e.Link(s.ctx(), s.request(), p, s.path(args, 1)))
 	return "", err
 }
 
@@ -386,12 +351,12 @@ func (s *script) stat(p dfs.Path, _ []string, _ map[string]string) (string, erro
 	var out string
 	err := s.m.View(func(r inodestore.Reader) error {
 		req := s.request()
-		n, at, err := s.m.Status(r, &req, p)
+		n, err := s.m.Status(r, &req, p)
 		if err != nil {
 			return err
 		}
 
-		st := ToProto(n, at, s.m.Mounts())
+		st := ToProto(n, p, s.m.Mounts())
 		out = fmt.Sprintf("id=%d version=%d/%d length=%d mode=%04o %s:%s %v",
 			n.ID, n.Version, n.LastVersion, n.Length, n.Mode, n.Owner, n.Group, n.Persist)
 		if st.MountId != 0 {
@@ -399,9 +364,6 @@ func (s *script) stat(p dfs.Path, _ []string, _ map[string]string) (string, erro
 		}
 		if n.Pinned {
 			out += " pinned"
-		}
-		if st.Links != 0 {
-			out += fmt.Sprintf(" links=%d at %s", st.Links, at)
 		}
 
 		for _, k := range sortedKeys(st.Xattr) {

@@ -204,9 +204,9 @@ func Quarantined(n *inodestore.Inode) *inodestore.Inode {
 }
 
 // HasDefaultAccess reports whether n gives exactly the access that another program's entry would
-// get in the directory parent of an object store. A hard link gives access through another path.
+// get in the directory parent of an object store.
 func HasDefaultAccess(mount *mounttable.Mount, parent, n *inodestore.Inode) bool {
-	return !IsLinked(n) && samePermissions(n, Discovered(mount, parent, ufs.Entry{Dir: n.IsDir()}))
+	return samePermissions(n, Discovered(mount, parent, ufs.Entry{Dir: n.IsDir()}))
 }
 
 // Quarantine gives only the superuser access to p. The entries of a directory do not change.

@@ -64,7 +64,7 @@ func directoryAt(t tree, r *Request, p dfs.Path, perm uint32, op string) (*inode
 	}
 
 	if !f.inode.IsDir() {
-		return nil, errBelowFile(t, f.inode, p)
+		return nil, errBelowFile(f.inode, p)
 	}
 	return f.inode, checkAccess(r, f.inode, perm, op, p)
 }

@@ -44,7 +44,6 @@ type StateMachine struct {
 	local sync.Map // entryKey -> []effect; this process's proposals, which Apply need not decode
 
 	version atomic.Uint32                    // see Version
-	linked  atomic.Bool                      // see HasHardLinks
 	leases  atomic.Pointer[cachelease.Table] // the current epoch's table, or nil
 	changes []cachelease.Change              // a reusable buffer for invalidate
 }
@@ -93,13 +92,6 @@ func (m *StateMachine) reload() error {
 	}
 
 	m.sessions = sessions
-	err = m.store.Records(inodestore.TableHardLink, nil, nil, func(_, _ []byte) bool {
-		m.linked.Store(true)
-		return false
-	})
-	if err != nil {
-		return err
-	}
 	return errors.Join(m.reloadSecurity(), m.reloadMounts(), m.reloadDatasetSnapshots())
 }
 
@@ -317,9 +309,6 @@ func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mount
 			m.observeVersion(e)
 			m.observeIdentity(e)
 			b.PutRecord(e.table, e.key, e.value)
-			if e.table == inodestore.TableHardLink {
-				m.linked.Store(true)
-			}
 		case effectDeleteRecord:
 			b.DeleteRecord(e.table, e.key)
 		case effectIngest:

@@ -181,9 +181,6 @@ func (w *resolver) enter(name string) error {
 	}
 
 	n, err := w.child(p)
-	if err == nil && n != nil && linkedFile(n) != 0 {
-		n, err = inodeByID(w.tree, w.tree.Record, linkedFile(n))
-	}
 	if err != nil {
 		return err
 	}

@@ -111,13 +111,6 @@ func (t *txn) syncParents(f found, dir dfs.Path) *inodestore.Inode {
 // anything changed. onRemoved is called for a file that was removed or replaced, but not for one
 // that only got a new version.
 func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Path, onRemoved Removed) (bool, error) {
-	if n != nil && linkedFile(n) != 0 && t.fileRemoved(linkedFile(n)) {
-		// n is a dangling hard link. Drop it, because the linked file may have been moved to this
-		// path in the store.
-		t.drop(n)
-		n = nil
-	}
-
 	switch {
 	case n == nil && entry.Gone:
 		return false, nil

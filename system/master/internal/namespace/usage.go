@@ -22,12 +22,11 @@ import (
 
 // Totals describes the descendants of a directory.
 type Totals struct {
-	Files       int64 // everything but directories; each hard link counts
+	Files       int64 // everything but directories
 	Directories int64
-	Bytes       int64 // the files' lengths; a file with several hard links counts once
+	Bytes       int64 // the files' lengths
 	Unpersisted int64 // files that are not in an under store
 	Unloaded    int64 // directories whose entries in the under store may not all be known
-	Linked      int64 // files with additional hard links
 }
 
 // Inodes returns the number of files and directories.
@@ -40,7 +39,6 @@ func (t *Totals) add(o Totals, sign int64) {
 	t.Bytes += sign * o.Bytes
 	t.Unpersisted += sign * o.Unpersisted
 	t.Unloaded += sign * o.Unloaded
-	t.Linked += sign * o.Linked
 }
 
 // Usage is the value of TableUsage. Times are in Unix seconds.
@@ -64,9 +62,9 @@ func newUsage(parent dfs.InodeID) Usage {
 }
 
 // fields returns the signed fields in the order in which they are stored.
-func (u *Usage) fields() [14]*int64 {
+func (u *Usage) fields() [13]*int64 {
 	return [...]*int64{
-		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.Linked, &u.Quota.Inodes, &u.Quota.Bytes,
+		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.Quota.Inodes, &u.Quota.Bytes,
 		&u.Changed, &u.Moved, &u.Oldest, &u.Newest, &u.Share.Guaranteed, &u.Share.Max,
 	}
 }
@@ -112,9 +110,6 @@ func (u *Usage) count(n *inodestore.Inode, sign int64) {
 	u.Bytes += sign * n.Length
 	if n.Persist != dfs.Persisted {
 		u.Unpersisted += sign
-	}
-	if secondaryLinks(n) > 0 {
-		u.Linked += sign
 	}
 
 	switch {

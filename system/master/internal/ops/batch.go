@@ -148,11 +148,10 @@ func (b *batch) checkSpace() error {
 // runInline calls a mutation's handler in the batch's goroutine. It returns false if the handler
 // needs to block and must be called again in its own goroutine.
 func (b *batch) runInline(i int, s *spec) bool {
-	op, file := b.resolvePrimary(&b.req, s, b.ops[i])
+	op := b.ops[i]
 	req := b.req
 	req.Sequence = op.Sequence
-	req.File = file
-	req.Resolutions = s.assumeNoSymlink(b.ops[i])
+	req.Resolutions = s.assumeNoSymlink(op)
 	req.More = len(b.ops) - 1 - i
 	res, err := s.mutate(b.ctx, &b.call, req, op)
 	switch {
@@ -161,8 +160,7 @@ func (b *batch) runInline(i int, s *spec) bool {
 	case err == nil:
 		m := pendingMutation{index: i, proposal: b.call.proposal, build: b.call.build, early: s.earlyReply}
 		b.pending = append(slices.Grow(b.pending, 1+req.More), m)
-	case errors.Is(err, errMustBlock), errors.Is(err, namespace.ErrPrimaryMoved), b.isRunning(req),
-		b.failedAtSymlink(b.req, s, b.ops[i], err):
+	case errors.Is(err, errMustBlock), b.isRunning(req), b.failedAtSymlink(b.req, s, op, err):
 		return false
 	default:
 		b.fail(i, err)

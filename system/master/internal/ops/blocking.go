@@ -185,12 +185,7 @@ func (x *Executor) replayOrRun(
 		r.Resolutions = nil
 	}
 
-	return c.retryOnRelink(ctx, func() (*proto.Result, error) {
-		r := r
-		resolved, file := x.resolvePrimary(&r, s, op)
-		r.File = file
-		return s.mutate(ctx, c, r, resolved)
-	})
+	return s.mutate(ctx, c, r, op)
 }
 
 // replay returns a mutation's recorded result, or nil if there is none.

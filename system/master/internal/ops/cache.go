@@ -16,7 +16,7 @@ import (
 // It logs nothing, so it can be repeated. It waits for the workers, except that one that does not
 // answer drops its copies later, and one that is lost keeps them.
 func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Free) (*proto.Result, error) {
-	n, _, err := c.Authorize(&r, namespace.PermWrite, "free", p)
+	n, err := c.Authorize(&r, namespace.PermWrite, "free", p)
 	if err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func requestPersist(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, _ *proto.Persist,
 ) (*proto.Result, error) {
 	c.Stores.RefreshAncestors(ctx, &r, p)
-	n, p, err := c.Authorize(&r, namespace.PermWrite, "persist", p)
+	n, err := c.Authorize(&r, namespace.PermWrite, "persist", p)
 	if err != nil {
 		return nil, err
 	}

@@ -18,10 +18,6 @@ func claimOfCreate(_ *Executor, op *proto.Operation) claim {
 	return claim{path: op.GetCreateFile().Path}
 }
 
-func claimOfLink(_ *Executor, op *proto.Operation) claim {
-	return claim{path: op.GetLinkFile().Target}
-}
-
 func claimOfMkdir(_ *Executor, op *proto.Operation) claim {
 	return claim{path: op.GetMakeDirectory().Path, directory: true}
 }

@@ -26,7 +26,6 @@ const (
 
 // completeFile publishes the version that the caller was writing.
 func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
-	r.File = 0 // The operation identifies its file by ID.
 	if op.Prepared == nil {
 		return c.reply(ctx, op.Path)(c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op)))
 	}

@@ -97,9 +97,6 @@ func New(epoch *leadership.Epoch, cfg Config) *Executor {
 // Recover locks the paths of the under-store changes that an earlier leader left unfinished, and
 // continues those changes in the background.
 func (x *Executor) Recover(ctx context.Context) error {
-	if err := x.resumeSwaps(ctx); err != nil {
-		return err
-	}
 	if err := x.resumeRenames(ctx); err != nil {
 		return err
 	}
@@ -174,6 +171,7 @@ func (c *call) mayBlock() error {
 
 // needsStore reports whether the evaluator rejected a mutation because the under store must change
 // first.
-func needsStore(err error) bool {
-	return errors.Is(err, namespace.ErrNeedsStore) || errors.Is(err, namespace.ErrPrimaryLink)
-}
+func needsStore(err error) bool { return errors.Is(err, namespace.ErrNeedsStore) }
+
+// errEnough stops a walk early.
+var errEnough = errors.New("enough")

@@ -64,8 +64,6 @@ func TestTableIsComplete(t *testing.T) {
 		op.ProtoReflect().Mutable(kinds.Get(i))
 		if s := specOf(op); s == nil {
 			t.Errorf("%s has no row", kinds.Get(i).Name())
-		} else if s.usesInode != nil && s.path(s.withPath(op, "/p")) != "/p" {
-			t.Errorf("%s follows links, but its path cannot be redirected", kinds.Get(i).Name())
 		}
 	}
 

@@ -43,14 +43,8 @@ func forget(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *p
 // forgetEntry is one step of forget's walk. An entry that stays loses its cached content.
 func forgetEntry(ctx context.Context, c *call, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode) error {
 	keep, err := holdsLocalSettings(ctx, c, p)
-	if err == nil && !keep && c.State.HasHardLinks() { // Links can be forgotten only all at once.
-		keep, err = anyEntry(ctx, c, p, func(_, n *inodestore.Inode) (bool, error) {
-			return namespace.IsLinked(n), nil
-		})
-	}
-
 	switch {
-	case err != nil || namespace.IsLinked(n):
+	case err != nil:
 		return err
 	case !keep:
 	case n.IsDir():

@@ -26,8 +26,8 @@ func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 			return nil, err
 		}
 
-		n, primary, err := v.state.Status(v.reader, v.req, p)
-		v.checkFreshness(primary, n, err, freshness{})
+		n, err := v.state.Status(v.reader, v.req, p)
+		v.checkFreshness(p, n, err, freshness{})
 		if err != nil {
 			return nil, err
 		}

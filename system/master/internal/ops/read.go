@@ -87,8 +87,8 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	v.reveals = coherence.Read{Path: op.Path, Siblings: op.Filter != 0}
-	n, primary, err := v.state.Status(v.reader, v.req, p)
-	v.checkFreshness(primary, n, err, statusFreshness(op))
+	n, err := v.state.Status(v.reader, v.req, p)
+	v.checkFreshness(p, n, err, statusFreshness(op))
 	if op.Statahead {
 		skip := v.sync != nil || v.expiring != nil || v.leader == nil || v.leader.Coherence.Table.Crowded()
 		v.sync, v.expiring = nil, nil
@@ -107,7 +107,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	if err == nil {
-		err = v.state.CheckNotOutdated(v.reader, n, primary)
+		err = v.state.CheckNotOutdated(v.reader, n, p)
 	}
 	if err == nil && op.IfParent != 0 {
 		err = v.checkParent(p, dfs.InodeID(op.IfParent))
@@ -117,14 +117,12 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	res := &proto.Result{}
-	if wantsLease && primary == p && !namespace.DependsOnStub(v.req, n) {
-		// A cache lease covers only the directory entries of p, so it cannot be granted through an
-		// additional hard link, whose inode is elsewhere. Nor does it cover the path of a stub.
+	if wantsLease && !namespace.DependsOnStub(v.req, n) {
+		// A cache lease does not cover the path of a stub.
 		v.leader.Coherence.Grant(v.reader, op, p, n, res)
 	}
 
-	s := v.statusFor(n, primary)
-	s.Path = string(p)
+	s := v.statusFor(n, p)
 	if err := v.limitToScope(s); err != nil {
 		return nil, err
 	}
@@ -145,7 +143,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 
 // checkParent implements GetStatus.if_parent.
 func (v *view) checkParent(p dfs.Path, want dfs.InodeID) error {
-	parent, _, err := v.state.Status(v.reader, v.req, p.Parent())
+	parent, err := v.state.Status(v.reader, v.req, p.Parent())
 	if err != nil {
 		return err
 	}
@@ -176,9 +174,9 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 	}
 
 	v.reveals = coherence.Read{Path: op.Path, Children: true}
-	dir, primary, err := v.state.Status(v.reader, v.req, p)
+	dir, err := v.state.Status(v.reader, v.req, p)
 	if isFirstPage(op) {
-		v.checkFreshness(primary, dir, err, listFreshness(op))
+		v.checkFreshness(p, dir, err, listFreshness(op))
 	}
 	if err != nil || (v.sync != nil && dir.IsDir() && !dir.Loaded) {
 		return &proto.Result{}, err
@@ -198,8 +196,7 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 		}
 	}
 
-	s := v.statusFor(dir, primary)
-	s.Path = string(p)
+	s := v.statusFor(dir, p)
 	res := &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}
 	if dir.IsDir() && s.MountId != 0 && op.StartAfter == "" {
 		res.Unmappable, err = namespace.UnmappableIn(v.reader, dir.ID)
@@ -260,8 +257,7 @@ func markUnreadable(s *proto.FileStatus) {
 	s.Token = nil
 }
 
-// readPage reads one page of the directory dir at p. It omits hard links whose file is gone, so a
-// short or empty page need not be the last.
+// readPage reads one page of the directory dir at p.
 func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
 	r, req := v.reader, v.req
 	entries, next, err := v.state.List(r, req, p, op.StartAfter, int(op.Limit))
@@ -283,13 +279,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 			name = p.Join(n.Name)
 		}
 
-		n, at := v.state.Resolve(r, n, name)
-		if n == nil {
-			continue
-		}
-
-		s := v.statusFor(n, at)
-		s.Path = string(name)
+		s := v.statusFor(n, name)
 		if !searchable || !namespace.ReachesStubs(r, req, dir, n) {
 			markUnreadable(s)
 			s.Fingerprint = ""

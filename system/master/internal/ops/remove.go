@@ -2,7 +2,6 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -54,25 +53,10 @@ func removeThrough(
 		}
 	}
 
-	for {
-		res, err := withoutPrimaryLinks(ctx, c, r.Removing, func() (*proto.Result, error) {
-			return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
-				return removeLocked(ctx, c, r, p, op)
-			}, p)
-		}, p)
-		if !errors.Is(err, errLinkedOutside) {
-			return res, err
-		}
-
-		if err := moveLinksOut(ctx, c, p); err != nil {
-			return nil, err
-		}
-	}
+	return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		return removeLocked(ctx, c, r, p, op)
+	}, p)
 }
-
-// errLinkedOutside postpones a recursive removal until the files that have hard links outside the
-// tree have been moved to those links.
-var errLinkedOutside = errors.New("files in the tree have hard links outside it")
 
 // onlyVersion makes r conditional on an inode and version, unless inode is 0.
 func onlyVersion(r *namespace.Request, inode uint64, version uint32) {
@@ -114,19 +98,6 @@ func removeLocked(
 	if op.Recursive && n.IsDir() && !r.Identity.Superuser(c.Superuser) {
 		if err := checkRemoveBelow(ctx, c, &r, p); err != nil {
 			return nil, err
-		}
-	}
-
-	if op.Recursive && n.IsDir() {
-		files, err := linkedOutside(ctx, c, p, 1)
-		switch {
-		case err != nil:
-			return nil, err
-		case len(files) > 0 && op.CacheOnly:
-			return nil, dfs.Errorf(dfs.InvalidArgument, "remove", string(p),
-				"%q has hard links outside the tree, which the under store does not have: remove those first", files[0])
-		case len(files) > 0:
-			return nil, errLinkedOutside
 		}
 	}
 
@@ -252,9 +223,6 @@ func checkRemoveBelow(ctx context.Context, c *call, r *namespace.Request, p dfs.
 	return c.WalkWithParents(ctx, p, func(at dfs.Path, parent, n *inodestore.Inode) error {
 		if at == p {
 			return nil
-		}
-		if file, _ := c.State.Resolve(c.State.Store(), n, at); file != nil {
-			n = file
 		}
 		return namespace.CheckRemoval(r, parent, n, at.Parent())
 	})

@@ -76,10 +76,8 @@ func renameThrough(
 		}
 	}
 
-	res, err := withoutPrimaryLinks(ctx, c, "", func() (*proto.Result, error) {
-		return c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
-			return renameAndResync(ctx, c, r, from, to, op)
-		}, from, to)
+	res, err := c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+		return renameAndResync(ctx, c, r, from, to, op)
 	}, from, to)
 
 	if errors.Is(err, errStoreDiffers) && r.Lock == nil {
@@ -248,14 +246,9 @@ func mayHaveCopied(err error) bool {
 	return err != nil && !invalid && !errors.Is(err, errStoreDiffers)
 }
 
-// seemsMoved reports whether the object of the persisted file n has left the path from, and the
-// under store has a file at to whose fingerprint is not replaced. That is no proof of a rename.
-func seemsMoved(ctx context.Context, c *call, n *inodestore.Inode, from, to dfs.Path, replaced string) (bool, error) {
-	there, err := apparentResult(ctx, c, n, from, to, replaced)
-	return there != nil, err
-}
-
-// apparentResult returns the file at to if seemsMoved holds, and otherwise nil.
+// apparentResult returns the file at to if the object of the persisted file n has left the path
+// from, and the fingerprint at to is not replaced. That is no proof of a rename. Otherwise it
+// returns nil.
 func apparentResult(
 	ctx context.Context, c *call, n *inodestore.Inode, from, to dfs.Path, replaced string,
 ) (*ufs.Entry, error) {

@@ -294,8 +294,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 // RenameProblems describes the unfinished renames.
 func (x *Executor) RenameProblems() (problems []string) {
 	unfinished, err := x.State.Renames()
-	swaps, swapErr := x.State.Swaps()
-	if err := errors.Join(err, swapErr); err != nil {
+	if err != nil {
 		return []string{"cannot read the unfinished renames: " + err.Error()}
 	}
 
@@ -312,13 +311,6 @@ func (x *Executor) RenameProblems() (problems []string) {
 		problems = append(problems,
 			fmt.Sprintf("the rename of %s to %s, begun at %s, is unfinished and blocks changes to both; %s",
 				rename.From, rename.To, rename.Began.Format(time.RFC3339), state))
-	}
-
-	for _, s := range swaps {
-		if s.Stopped {
-			problems = append(problems, fmt.Sprintf("the move of %s to its hard link %s blocks changes to both; %s",
-				s.From, s.To, describeLookup(x.renames.errors[s.From])))
-		}
 	}
 	return problems
 }

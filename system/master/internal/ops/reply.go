@@ -26,9 +26,7 @@ func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 	return func(t *namespace.Proposal) *proto.Result {
 		id, version, count := t.Result()
 		res := &proto.Result{FilesAffected: count, DirectoryTimes: t.DirectoryTimes()}
-		if out.Path != "" {
-			res.Status = namespace.ToProto(out.Inode, out.Path, c.State.Mounts())
-		} else if out.Inode != nil {
+		if out.Inode != nil {
 			res.Status = namespace.ToProto(out.Inode, dfs.Path(cleaned(text)), c.State.Mounts())
 		} else if p, n, err := c.State.PathOfVersion(dfs.FileVersion{Inode: id, Version: version}); err == nil {
 			res.Status = namespace.ToProto(n, p, c.State.Mounts())
@@ -41,11 +39,6 @@ func (c *call) statusReply(out namespace.Outcome, text string) replyBuilder {
 		}
 
 		res.Status.Xattr = namespace.PublicXattrs(res.Status.Xattr)
-		if out.Left != nil {
-			left := namespace.ToProto(out.Left, out.LeftPath, c.State.Mounts())
-			left.Xattr = namespace.PublicXattrs(left.Xattr)
-			res.Entries = []*proto.FileStatus{left}
-		}
 		return res
 	}
 }
@@ -76,7 +69,7 @@ func (c *call) await(ctx context.Context, p *namespace.Proposal, build replyBuil
 
 // reply returns a function that waits for a mutation and replies with the status of path. The
 // function takes the two results of an Evaluator method, as in c.reply(ctx,
-// path)(c.Evaluator.Link(...)).
+// path)(c.Evaluator.Rename(...)).
 func (c *call) reply(ctx context.Context, path string) func(namespace.Outcome, error) (*proto.Result, error) {
 	return func(out namespace.Outcome, err error) (*proto.Result, error) {
 		if err != nil {

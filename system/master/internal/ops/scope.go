@@ -7,8 +7,7 @@ import (
 )
 
 // This file enforces dfs.Scope. Comparing paths is enough, because an operation is checked again
-// after its symbolic links are resolved. A hard link within a scope is a file within it, but only
-// another credential can have linked it from outside.
+// after its symbolic links are resolved.
 
 // withinScope reports whether a restricted credential may send op. It refuses every operation that
 // it does not list.
@@ -31,7 +30,7 @@ func (s *spec) withinScope(scope dfs.Scope, op *proto.Operation) bool {
 		return is(scope.Contains, path) && (m.Inventory == "" || is(scope.Contains, m.Inventory))
 	case *proto.LocateBlocks, *proto.LockFile: // The first lock on a file needs its path.
 		return path == "" || is(scope.Contains, path)
-	case *proto.CreateFile, *proto.MakeDirectory, *proto.Rename, *proto.LinkFile, *proto.Remove,
+	case *proto.CreateFile, *proto.MakeDirectory, *proto.Rename, *proto.Remove,
 		*proto.SetAttribute, *proto.SetXattr, *proto.SetTags, *proto.Free, *proto.Persist, *proto.SetSnapshotAccess:
 		return is(scope.Writable, path) && is(scope.Writable, s.entry(op))
 

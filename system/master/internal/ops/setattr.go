@@ -87,7 +87,7 @@ type treeChange struct {
 // run changes the descendants of root after the cursor. It returns errEnough if its time is up. It
 // syncs directories with the under store as needed, so that it misses no file.
 func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
-	if _, _, err := t.c.Authorize(&t.r, 0, "set attribute", root); err != nil {
+	if _, err := t.c.Authorize(&t.r, 0, "set attribute", root); err != nil {
 		return err
 	}
 
@@ -161,9 +161,7 @@ func (t *treeChange) change(ctx context.Context, p dfs.Path, n *inodestore.Inode
 		r.More = 1
 		_, err := c.Evaluator.SetAttribute(ctx, r, p, op, nil)
 		t.pending = true
-		if !errors.Is(err, namespace.ErrPrimaryMoved) {
-			return err
-		}
+		return err
 	}
 
 	_, err = setOne(ctx, c, t.r, p, op)
@@ -177,28 +175,6 @@ func (t *treeChange) wait(ctx context.Context) error {
 	}
 	t.pending = false
 	return t.c.Evaluator.AwaitApplied(ctx)
-}
-
-// setOne changes the attributes of one path. Each path is locked separately, so a recursive change
-// is not atomic and does not block other clients for long.
-func setOne(
-	ctx context.Context, c *call, r namespace.Request, name dfs.Path, op *proto.SetAttribute,
-) (*proto.Result, error) {
-	find := c.retryOnRelink
-	if r.File != 0 { // The caller has already resolved hard links, and it retries if the file moves.
-		find = func(_ context.Context, f func() (*proto.Result, error)) (*proto.Result, error) { return f() }
-	}
-
-	return find(ctx, func() (*proto.Result, error) {
-		r, p := r, name
-		if r.File == 0 {
-			p, r.File = c.State.PrimaryPath(&r, name)
-		}
-		if err := syncBeforeSetAttribute(ctx, c, p, op); err != nil {
-			return nil, err
-		}
-		return setPrimary(ctx, c, r, p, op)
-	})
 }
 
 // syncBeforeSetAttribute syncs a persisted entry before its attributes are changed in the under
@@ -217,12 +193,18 @@ func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.
 	return nil
 }
 
-// setPrimary changes the attributes of the inode at p, which must not be an additional hard link.
+// setOne changes the attributes of one path. Each path is locked separately, so a recursive change
+// is not atomic and does not block other clients for long.
+//
 // The mode, owner, group and time are changed in the under store first, if the store supports them.
 // Pins and replication bounds exist only in the namespace.
-func setPrimary(
+func setOne(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.SetAttribute,
 ) (*proto.Result, error) {
+	if err := syncBeforeSetAttribute(ctx, c, p, op); err != nil {
+		return nil, err
+	}
+
 	return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
 		n, err := c.Evaluator.CheckSetAttribute(r, p, op)
 		if err != nil {

@@ -227,7 +227,7 @@ func TestSnapshotGuards(t *testing.T) {
 			f.fails(dfs.ReadOnly, asRoot,
 				&proto.CreateFile{Path: p, Recursive: true}, &proto.MakeDirectory{Path: p, Recursive: true},
 				&proto.Rename{Source: p, Target: "/m/x"}, &proto.Rename{Source: "/m/a/d/sub", Target: p},
-				&proto.LinkFile{Source: p, Target: "/m/x"}, &proto.Remove{Path: p, Recursive: true},
+				&proto.Remove{Path: p, Recursive: true},
 				&proto.SetAttribute{Path: p}, &proto.SetXattr{Path: p}, &proto.SetQuota{Path: p},
 				&proto.LockFile{Path: p, Inode: 1, Delegate: true})
 		}

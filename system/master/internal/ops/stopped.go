@@ -277,13 +277,3 @@ func followRename(c *call, r namespace.Request, source *inodestore.Inode, from, 
 	_, err := c.reply(c.Ctx, op.Target)(c.Evaluator.Rename(c.Ctx, own, from, to, op, c.Blocks.FreeFile))
 	return err
 }
-
-// reconcileSwap ends a swap if the store has moved the file, and cancels it otherwise. As in
-// swapInStore, any object at s.To counts, because that is one of the file's names.
-func reconcileSwap(c *call, lock *namespace.PathLock, s namespace.Swap) error {
-	left, target, err := awaitBothEnds(c, lock, s.From, s.To)
-	if err == nil && left == nil && target != nil && !target.Dir {
-		return c.Evaluator.EndSwap(c.Ctx, lock, s)
-	}
-	return errors.Join(err, c.Evaluator.CancelSwap(c.Ctx, lock, s))
-}

@@ -160,8 +160,8 @@ func (v *view) checkLinks(r resolved, f freshness) *syncRequest {
 	for _, path := range r.paths {
 		for _, p := range path.Via {
 			if v.sync == nil {
-				n, primary, err := v.state.Status(v.reader, v.req, p)
-				v.checkFreshness(primary, n, err, f)
+				n, err := v.state.Status(v.reader, v.req, p)
+				v.checkFreshness(p, n, err, f)
 			}
 		}
 		if v.sync == nil && path.Failure != nil {

@@ -194,8 +194,8 @@ func (x *Executor) neededSync(r namespace.Request, p dfs.Path, children bool) (w
 	_ = x.State.View(func(reader inodestore.Reader) error {
 		v := x.newView(reader, &r)
 		v.uncounted = true
-		n, primary, err := x.State.Status(reader, &r, p)
-		v.checkFreshness(primary, n, err, freshness{children: children})
+		n, err := x.State.Status(reader, &r, p)
+		v.checkFreshness(p, n, err, freshness{children: children})
 		want = v.sync
 		return nil
 	})

@@ -46,27 +46,25 @@ func operations() []spec {
 		{handler: mutation((*op).GetLockFile, lockFile), roles: clients, symlinks: followNone},
 
 		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates, needsSpace: true,
-			exclusive: createsNew, usesInode: overwrites, detached: createsSymlink, earlyReply: true,
+			exclusive: createsNew, detached: createsSymlink, earlyReply: true,
 			claims: claimOfCreate, symlinks: followNone},
 		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
-			usesInode: always, detached: always, claims: claimOfComplete},
+			detached: always, claims: claimOfComplete},
 		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
 		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates, needsSpace: true,
 			exclusive: makesNewDirectory, detached: always, claims: claimOfMkdir, symlinks: symlinksOfMkdir},
 		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, exclusive: renamesNew, detached: always, claims: claimOfRename, symlinks: followNone},
-		{handler: mutation((*op).GetLinkFile, linkFile), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, exclusive: always, claims: claimOfLink, symlinks: followNone},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
 			needsEntry: true, detached: always, symlinks: followNone},
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, usesInode: always, symlinks: symlinksOfSetAttribute},
+			needsEntry: true, symlinks: symlinksOfSetAttribute},
 		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, usesInode: always, symlinks: followNone},
+			needsEntry: true, symlinks: followNone},
 		{handler: pathMutation((*op).GetSetTags, setTags), roles: clients, audit: mutates, needsSpace: true,
-			needsEntry: true, blocks: true, usesInode: always, detached: always, symlinks: followNone},
+			needsEntry: true, blocks: true, detached: always, symlinks: followNone},
 		{handler: pathMutation((*op).GetLoadProperties, loadProperties), roles: clients,
-			blocks: true, usesInode: always, symlinks: followNone},
+			blocks: true, symlinks: followNone},
 		{handler: pathMutation((*op).GetSetQuota, setQuota), roles: clients, audit: administers, needsEntry: true,
 			symlinks: followDirs},
 		{handler: pathMutation((*op).GetSetShare, setShare), roles: clients, audit: administers, needsEntry: true,
@@ -98,17 +96,16 @@ func operations() []spec {
 			blocks: true, detached: always},
 
 		{handler: pathMutation((*op).GetFree, free), roles: clients, audit: mutates,
-			needsEntry: true, blocks: true, usesInode: always, symlinks: followEntry},
+			needsEntry: true, blocks: true, symlinks: followEntry},
 		{handler: pathMutation((*op).GetPersist, requestPersist), roles: clients, audit: mutates,
-			needsEntry: true, blocks: true, usesInode: always, symlinks: followEntry},
+			needsEntry: true, blocks: true, symlinks: followEntry},
 		{handler: pathMutation((*op).GetLoad, load), roles: clients, audit: mutates, needsSpace: true,
-			blocks: true, usesInode: always, symlinks: followDirs},
+			blocks: true, symlinks: followDirs},
 	}
 }
 
 func always(*proto.Operation) bool               { return true }
-func overwrites(op *proto.Operation) bool        { return op.GetCreateFile().Overwrite }
-func createsNew(op *proto.Operation) bool        { return !overwrites(op) }
+func createsNew(op *proto.Operation) bool        { return !op.GetCreateFile().Overwrite }
 func renamesNew(op *proto.Operation) bool        { return op.GetRename().NoReplace }
 func makesNewDirectory(op *proto.Operation) bool { return !op.GetMakeDirectory().Recursive }
 func createsSymlink(op *proto.Operation) bool    { return op.GetCreateFile().Symlink != "" }
@@ -140,10 +137,6 @@ type spec struct {
 	// claims returns the name that the operation may add. If the under store could have another
 	// user's entry there, it is asked first. nil means none.
 	claims func(*Executor, *proto.Operation) claim
-	// usesInode reports whether the operation acts on a file rather than on one of its names. If
-	// so, a path that is an additional hard link is replaced by the path that holds the file's
-	// inode. nil means false.
-	usesInode func(*proto.Operation) bool
 	// detached reports whether the operation changes an under store before the namespace, and so
 	// must continue after its caller gives up. nil means false.
 	detached func(*proto.Operation) bool
@@ -274,12 +267,4 @@ func (h *handler) entry(op *proto.Operation) string {
 		return m.GetSource()
 	}
 	return h.path(op)
-}
-
-// withPath returns a copy of op with its path field set to p.
-func (h *handler) withPath(op *proto.Operation, p dfs.Path) *proto.Operation {
-	op = protobuf.CloneOf(op)
-	m := h.message(op).ProtoReflect()
-	m.Set(m.Descriptor().Fields().ByName("path"), protoreflect.ValueOfString(string(p)))
-	return op
 }

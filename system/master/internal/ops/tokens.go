@@ -101,7 +101,7 @@ func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 
 	var n *inodestore.Inode
 	if err == nil {
-		n, p, err = v.state.Status(v.reader, v.req, p)
+		n, err = v.state.Status(v.reader, v.req, p)
 	}
 	if understore.IsAbsent(err) || (err == nil && uint64(n.ID) != f.Inode) {
 		return nil, "", nil

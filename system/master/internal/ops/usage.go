@@ -21,8 +21,8 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 		return nil, err
 	}
 
-	n, primary, err := v.state.Status(v.reader, v.req, p)
-	v.checkFreshness(primary, n, err, freshness{})
+	n, err := v.state.Status(v.reader, v.req, p)
+	v.checkFreshness(p, n, err, freshness{})
 	usage, err := v.usage(p)
 	if err == nil && usage.Directory {
 		usage.Stale = v.isTreeStale(p)
@@ -72,7 +72,7 @@ func listQuotas(v *view, op *proto.ListQuotas) (*proto.Result, error) {
 
 // usage returns the usage of the entry at p.
 func (v *view) usage(p dfs.Path) (*proto.Usage, error) {
-	n, _, err := v.state.Status(v.reader, v.req, p)
+	n, err := v.state.Status(v.reader, v.req, p)
 	if err == nil && n.IsDir() {
 		err = namespace.CheckAccess(v.req, n, namespace.PermRead|namespace.PermSearch, "get usage of", p)
 	}

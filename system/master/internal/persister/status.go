@@ -14,7 +14,7 @@ import (
 func (p *Persister) Status(
 	who *namespace.Request, below dfs.Path, from dfs.InodeID,
 ) (*proto.PersistStatusResponse, error) {
-	_, below, err := p.Authorize(who, namespace.PermRead, "list", below)
+	_, err := p.Authorize(who, namespace.PermRead, "list", below)
 	if err != nil {
 		return nil, err
 	}
@@ -49,7 +49,7 @@ func (p *Persister) Status(
 func (p *Persister) checkListable(who *namespace.Request, top, dir dfs.Path) (err error) {
 	for dir != top && err == nil {
 		dir = dir.Parent()
-		_, _, err = p.Authorize(who, namespace.PermRead|namespace.PermSearch, "list", dir)
+		_, err = p.Authorize(who, namespace.PermRead|namespace.PermSearch, "list", dir)
 	}
 	return err
 }

@@ -22,7 +22,7 @@ import (
 // needs no change, because the new generation has another stamp. Hold is idempotent.
 //
 // Unless fromBackup is set, the state is recent and its clients may still be running. Open writes
-// then continue, as do moves of a file to another hard link, which never replace an object.
+// then continue.
 func Hold(
 	ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator, now time.Time, superuser string,
 	fromBackup bool,
@@ -38,9 +38,6 @@ func Hold(
 	}
 
 	if fromBackup {
-		if err := stopSwaps(ctx, state, e); err != nil {
-			return err
-		}
 		if err := e.MarkBackup(ctx); err != nil {
 			return err
 		}
@@ -109,30 +106,6 @@ func stopRenames(ctx context.Context, state *namespace.StateMachine, e *namespac
 
 		r.Stopped = true
 		if err := e.BeginRename(ctx, nil, r); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func stopSwaps(ctx context.Context, state *namespace.StateMachine, e *namespace.Evaluator) error {
-	swaps, err := state.Swaps()
-	if err != nil {
-		return err
-	}
-
-	for _, s := range swaps {
-		if s.From == "" || s.To == "" { // The leader cancels it.
-			continue
-		}
-
-		change := namespace.Interrupted{Path: s.From, Detail: fmt.Sprint("the move to the hard link ", s.To)}
-		if err := e.PutInterrupted(ctx, change); err != nil {
-			return err
-		}
-
-		s.Stopped = true
-		if err := e.BeginSwap(ctx, nil, s); err != nil {
 			return err
 		}
 	}

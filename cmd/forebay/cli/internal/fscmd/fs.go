@@ -218,7 +218,7 @@ func StatRows(i admin.FileInfo, row func(...any)) {
 		{"cachedBytes", i.CachedBytes},
 		{"pinned", i.Pinned}, {"replicationMin", i.ReplicationMin}, {"replicationMax", i.ReplicationMax},
 		{"replicationDurable", i.ReplicationDurable},
-		{"links", i.Links}, {"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath},
+		{"mountId", i.MountID}, {"mountPoint", i.MountPoint}, {"ufsPath", i.UfsPath},
 		{"fingerprint", i.Fingerprint},
 		{"xattrs", len(i.Xattr)},
 	} {

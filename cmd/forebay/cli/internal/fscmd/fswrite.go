@@ -258,29 +258,24 @@ func isSymlink(ctx context.Context, c *client.Client, name string) bool {
 func lnCommand(dialer *connection.Dialer) *cobra.Command {
 	var symbolic bool
 	cmd := &cobra.Command{
-		Use: "ln SOURCE TARGET", Short: "Create a hard or symbolic link", Args: cobra.ExactArgs(2),
-		Long: `Make TARGET a hard link to the file SOURCE. Both paths must be in the same under store. The under
-store keeps one copy of the file, under its original name.
-
-With -s, make TARGET a symbolic link to SOURCE.`,
-		Example: "  forebay fs ln /models/v7/weights.bin /models/current.bin\n  forebay fs ln -s v7 /models/current",
+		Use: "ln -s SOURCE TARGET", Short: "Create a symbolic link", Args: cobra.ExactArgs(2),
+		Long: `Make TARGET a symbolic link to SOURCE. Hard links are refused, because an under store keeps a file
+under only one name.`,
+		Example: "  forebay fs ln -s v7 /models/current",
 	}
 
-	cmd.Flags().BoolVarP(&symbolic, "symbolic", "s", false, "create a symbolic link")
+	cmd.Flags().BoolVarP(&symbolic, "symbolic", "s", false, "create a symbolic link; required")
 	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
-		if symbolic {
-			target, err := dfs.ParsePath(args[1])
-			if err != nil {
-				return err
-			}
-			return c.Symlink(ctx, args[0], string(target))
+		if !symbolic {
+			return dfs.Errorf(dfs.InvalidArgument, "link", args[1],
+				"hard links are not supported: pass -s for a symbolic link, or use 'forebay fs cp'")
 		}
 
-		source, target, err := sourceAndTarget(ctx, c, args)
-		if err == nil {
-			_, err = c.Link(ctx, string(source), string(target))
+		target, err := dfs.ParsePath(args[1])
+		if err != nil {
+			return err
 		}
-		return err
+		return c.Symlink(ctx, args[0], string(target))
 	})
 	return cmd
 }

@@ -199,7 +199,6 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	store.SetLocalCheck(func() []string { return fuse.StagingProblems(o.StagingDir) })
 
 	// Refuse what only the cache would hold, because a cache may be discarded.
-	o.NoHardLinks = true
 	o.NoXattrs = true
 	o.NoSymlinks = !filepath.IsAbs(store.Dir.Record.Store)
 	if o.AllowOther && !store.Dir.Record.POSIX {
