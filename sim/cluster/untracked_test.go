@@ -343,6 +343,7 @@ func TestFreeAfterFailover(t *testing.T) {
 	b.c.Workers[0].Pause()
 	b.c.CrashMaster(b.c.Leader())
 	b.cachedBytes() // After this timeout, the leader does not call the worker.
+
 	b.step("free", func(ctx context.Context) error {
 		return b.client.WalkDir(ctx, "/", func(path string, s *dfs.FileStatus, err error) error {
 			if err == nil && !s.IsDir() {

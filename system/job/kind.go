@@ -31,6 +31,7 @@ const (
 	Replicate     = "replicate"
 	Copy          = "copy"
 	Move          = "move"
+	Migrate       = "migrate"
 	Consistency   = "check"
 	Remove        = "remove"
 	SetAttributes = "setattr"
@@ -55,6 +56,8 @@ var Kinds = []Kind{
 	{Name: Copy, Short: "copy a tree, also between under stores, skipping unchanged files", HasTarget: true,
 		Directories: true},
 	{Name: Move, Short: "move a tree, also between under stores", HasTarget: true, Directories: true,
+		HasFinalStep: true},
+	{Name: Migrate, Short: "move an under-store mount to another store", HasTarget: true, Directories: true,
 		HasFinalStep: true},
 	{Name: Consistency, Short: "compare the namespace and cached data with the under stores", Directories: true},
 	{Name: Remove, Short: "remove a tree, also from its under store", HasFinalStep: true},
@@ -133,7 +136,9 @@ func Check(spec *proto.JobSpec) error {
 			Consistency)
 	case spec.Verify && !k.HasTarget:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "only copies and moves can be verified")
-	case spec.DryRun && !k.HasTarget:
+	case (spec.Migration != nil) != (k.Name == Migrate):
+		return dfs.Errorf(dfs.InvalidArgument, op, "", "use 'forebay fs migrate' to submit a %s job", Migrate)
+	case spec.DryRun && k.Name != Copy && k.Name != Move:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "only copies and moves have dry runs")
 	case spec.MetadataOnly && k.Name != Load:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "only a %s job can be limited to metadata", Load)

@@ -135,7 +135,7 @@ func (s *Scheduler) makeReady(t *task) {
 func (s *Scheduler) Report(now time.Time, r *proto.ReportTaskRequest) (revoked bool) {
 	t := s.find(r.Job, r.Task)
 	switch {
-	case t == nil || t.owner.job.Held:
+	case t == nil || t.owner.job.Held || r.Pass != t.owner.job.Pass:
 		return true
 	// A success is valid no matter which executor sent it.
 	case succeeded(r):
@@ -453,13 +453,19 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		s.end(now, e, proto.JobState_JOB_FAILED, reason)
 		return
 	}
-	s.end(now, e, proto.JobState_JOB_DONE, "")
+
+	if !s.startNextPass(e) {
+		s.end(now, e, proto.JobState_JOB_DONE, "")
+	}
 }
 
-// addProblem adds an error or warning message to the job, unless it already has maxProblems.
+// addProblem adds an error or warning message to the job, unless it already has maxProblems. A
+// later pass of a migration does not repeat a message.
 func (e *entry) addProblem(text string) {
-	if len(e.job.Problems) < maxProblems {
-		e.job.Problems = append(e.job.Problems, truncate(text))
+	text = truncate(text)
+	repeated := e.job.Pass > 0 && slices.Contains(e.job.Problems, text)
+	if len(e.job.Problems) < maxProblems && !repeated {
+		e.job.Problems = append(e.job.Problems, text)
 	}
 }
 

@@ -17,9 +17,14 @@ func treesOf(spec *proto.JobSpec) (t trees, ok bool) {
 		p, err := dfs.ParsePath(spec.Paths[0])
 		return trees{p, p}, err == nil
 	}
+	if spec.GetKind() == Migrate { // Its later passes find what other jobs change in its source.
+		p, err := dfs.ParsePath(spec.Target)
+		return trees{p, p}, err == nil
+	}
 	if spec.GetTarget() == "" || spec.DryRun || len(spec.Paths) != 1 {
 		return t, false
 	}
+
 	source, badSource := dfs.ParsePath(spec.Paths[0])
 	target, badTarget := dfs.ParsePath(spec.Target)
 	return trees{source, target}, badSource == nil && badTarget == nil

@@ -225,9 +225,14 @@ func (s *Scheduler) add(j *proto.Job) *entry {
 		s.moving.Set(j.Id, e)
 	}
 	if !j.Listed {
-		e.listing = &task{JobTask: &proto.JobTask{Job: j.Id, Action: proto.JobAction_JOB_LIST}, owner: e}
+		e.listing = newListingTask(e)
 	}
 	return e
+}
+
+// newListingTask returns the task that scans for the files of e.
+func newListingTask(e *entry) *task {
+	return &task{JobTask: &proto.JobTask{Job: e.job.Id, Action: proto.JobAction_JOB_LIST}, owner: e}
 }
 
 // addTask adds a ready task to e.

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/security"
 )
 
 // maxListedJobs is the maximum page size of List.
@@ -65,6 +66,12 @@ func (s *jobsServer) Submit(ctx context.Context, r *proto.SubmitJobRequest) (*pr
 	})
 	if err != nil || submitted != nil {
 		return submitted, rpc.ToStatus(err)
+	}
+
+	if r.Spec.GetKind() == job.Migrate { // The job changes mounts.
+		if err := security.PrincipalOf(ctx).Require(security.Admin|security.Gateway, "migrate"); err != nil {
+			return nil, rpc.ToStatus(err)
+		}
 	}
 
 	roots, err := l.validator.CheckJob(ctx, r.Spec, r.Identity)

@@ -199,6 +199,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
 	l.Every("persist", persistInterval, l.persister.Schedule)
 	l.Every("decommission", scanInterval, l.decommissioner.Scan)
+	l.Every("thaw-mounts", scanInterval, l.jobs.ThawMounts)
 	l.Every("log-accesses", scanInterval, l.accesses.Flush)
 	l.Every("rotate-keys", rotationInterval, func() {
 		_ = m.authority.RotateIfDue(l.Ctx, l.Evaluator) // It fails only if the epoch is ending.

@@ -1114,7 +1114,9 @@ type Mount struct {
 	// How long cached metadata is used before it is synced with the under store again. If 0, every
 	// access syncs. -2 is the default, which grows from 1 to 10 minutes while a directory is
 	// unchanged. With any other negative value, only the first access syncs.
-	SyncInterval  int64 `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
+	SyncInterval int64 `protobuf:"varint,7,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
+	// The migrate job that keeps the mount read-only until it has switched stores, or 0.
+	FrozenBy      uint64 `protobuf:"varint,8,opt,name=frozen_by,json=frozenBy,proto3" json:"frozen_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1194,6 +1196,13 @@ func (x *Mount) GetOptions() map[string]string {
 func (x *Mount) GetSyncInterval() int64 {
 	if x != nil {
 		return x.SyncInterval
+	}
+	return 0
+}
+
+func (x *Mount) GetFrozenBy() uint64 {
+	if x != nil {
+		return x.FrozenBy
 	}
 	return 0
 }
@@ -1951,7 +1960,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"FileAccess\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
-	"\bufs_path\x18\x03 \x01(\tR\aufsPath\"\x8d\x02\n" +
+	"\bufs_path\x18\x03 \x01(\tR\aufsPath\"\xaa\x02\n" +
 	"\x05Mount\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x10\n" +
@@ -1959,7 +1968,8 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\tread_only\x18\x04 \x01(\bR\breadOnly\x12\x16\n" +
 	"\x06shared\x18\x05 \x01(\bR\x06shared\x128\n" +
 	"\aoptions\x18\x06 \x03(\v2\x1e.forebay.v1.Mount.OptionsEntryR\aoptions\x12#\n" +
-	"\rsync_interval\x18\a \x01(\x03R\fsyncInterval\x1a:\n" +
+	"\rsync_interval\x18\a \x01(\x03R\fsyncInterval\x12\x1b\n" +
+	"\tfrozen_by\x18\b \x01(\x04R\bfrozenBy\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x02\n" +

@@ -747,6 +747,11 @@ func (m *Mount) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.FrozenBy != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FrozenBy))
+		i--
+		dAtA[i] = 0x40
+	}
 	if m.SyncInterval != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SyncInterval))
 		i--
@@ -1721,6 +1726,9 @@ func (m *Mount) SizeVT() (n int) {
 	}
 	if m.SyncInterval != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.SyncInterval))
+	}
+	if m.FrozenBy != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.FrozenBy))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4268,6 +4276,25 @@ func (m *Mount) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.SyncInterval |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FrozenBy", wireType)
+			}
+			m.FrozenBy = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.FrozenBy |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -21,6 +21,59 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// MigrationPass is one of the walks of a migrate job, each of which ends with a JOB_FINISH task.
+type MigrationPass int32
+
+const (
+	MigrationPass_MIGRATION_PASS_COPY     MigrationPass = 0 // copy and verify all files, while applications write
+	MigrationPass_MIGRATION_PASS_CATCH_UP MigrationPass = 1 // copy what has changed meanwhile, and then freeze the mount
+	MigrationPass_MIGRATION_PASS_FINAL    MigrationPass = 2 // copy the last changes, and then switch the mounts
+	MigrationPass_MIGRATION_PASS_CACHE    MigrationPass = 3 // cache the new files in place of the old ones
+)
+
+// Enum value maps for MigrationPass.
+var (
+	MigrationPass_name = map[int32]string{
+		0: "MIGRATION_PASS_COPY",
+		1: "MIGRATION_PASS_CATCH_UP",
+		2: "MIGRATION_PASS_FINAL",
+		3: "MIGRATION_PASS_CACHE",
+	}
+	MigrationPass_value = map[string]int32{
+		"MIGRATION_PASS_COPY":     0,
+		"MIGRATION_PASS_CATCH_UP": 1,
+		"MIGRATION_PASS_FINAL":    2,
+		"MIGRATION_PASS_CACHE":    3,
+	}
+)
+
+func (x MigrationPass) Enum() *MigrationPass {
+	p := new(MigrationPass)
+	*p = x
+	return p
+}
+
+func (x MigrationPass) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (MigrationPass) Descriptor() protoreflect.EnumDescriptor {
+	return file_forebay_v1_jobs_proto_enumTypes[0].Descriptor()
+}
+
+func (MigrationPass) Type() protoreflect.EnumType {
+	return &file_forebay_v1_jobs_proto_enumTypes[0]
+}
+
+func (x MigrationPass) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use MigrationPass.Descriptor instead.
+func (MigrationPass) EnumDescriptor() ([]byte, []int) {
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{0}
+}
+
 type JobState int32
 
 const (
@@ -63,11 +116,11 @@ func (x JobState) String() string {
 }
 
 func (JobState) Descriptor() protoreflect.EnumDescriptor {
-	return file_forebay_v1_jobs_proto_enumTypes[0].Descriptor()
+	return file_forebay_v1_jobs_proto_enumTypes[1].Descriptor()
 }
 
 func (JobState) Type() protoreflect.EnumType {
-	return &file_forebay_v1_jobs_proto_enumTypes[0]
+	return &file_forebay_v1_jobs_proto_enumTypes[1]
 }
 
 func (x JobState) Number() protoreflect.EnumNumber {
@@ -76,7 +129,7 @@ func (x JobState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobState.Descriptor instead.
 func (JobState) EnumDescriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{0}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{1}
 }
 
 type JobAction int32
@@ -84,7 +137,7 @@ type JobAction int32
 const (
 	JobAction_JOB_WORK   JobAction = 0 // process every file in the range
 	JobAction_JOB_LIST   JobAction = 1 // continue the directory walk and divide it into tasks
-	JobAction_JOB_FINISH JobAction = 2 // the final step of a move: remove the source's directories
+	JobAction_JOB_FINISH JobAction = 2 // the final step of a move or a removal, or of a migration's pass
 	JobAction_JOB_PRUNE  JobAction = 3 // the final step of a copy: remove extra entries from the target
 )
 
@@ -115,11 +168,11 @@ func (x JobAction) String() string {
 }
 
 func (JobAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_forebay_v1_jobs_proto_enumTypes[1].Descriptor()
+	return file_forebay_v1_jobs_proto_enumTypes[2].Descriptor()
 }
 
 func (JobAction) Type() protoreflect.EnumType {
-	return &file_forebay_v1_jobs_proto_enumTypes[1]
+	return &file_forebay_v1_jobs_proto_enumTypes[2]
 }
 
 func (x JobAction) Number() protoreflect.EnumNumber {
@@ -128,7 +181,7 @@ func (x JobAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use JobAction.Descriptor instead.
 func (JobAction) EnumDescriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{1}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{2}
 }
 
 type PendingFile_State int32
@@ -164,11 +217,11 @@ func (x PendingFile_State) String() string {
 }
 
 func (PendingFile_State) Descriptor() protoreflect.EnumDescriptor {
-	return file_forebay_v1_jobs_proto_enumTypes[2].Descriptor()
+	return file_forebay_v1_jobs_proto_enumTypes[3].Descriptor()
 }
 
 func (PendingFile_State) Type() protoreflect.EnumType {
-	return &file_forebay_v1_jobs_proto_enumTypes[2]
+	return &file_forebay_v1_jobs_proto_enumTypes[3]
 }
 
 func (x PendingFile_State) Number() protoreflect.EnumNumber {
@@ -216,11 +269,11 @@ func (x ControlJobRequest_Action) String() string {
 }
 
 func (ControlJobRequest_Action) Descriptor() protoreflect.EnumDescriptor {
-	return file_forebay_v1_jobs_proto_enumTypes[3].Descriptor()
+	return file_forebay_v1_jobs_proto_enumTypes[4].Descriptor()
 }
 
 func (ControlJobRequest_Action) Type() protoreflect.EnumType {
-	return &file_forebay_v1_jobs_proto_enumTypes[3]
+	return &file_forebay_v1_jobs_proto_enumTypes[4]
 }
 
 func (x ControlJobRequest_Action) Number() protoreflect.EnumNumber {
@@ -229,7 +282,7 @@ func (x ControlJobRequest_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ControlJobRequest_Action.Descriptor instead.
 func (ControlJobRequest_Action) EnumDescriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{26, 0}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{27, 0}
 }
 
 type ListStoredSnapshotsRequest struct {
@@ -1442,11 +1495,12 @@ type JobSpec struct {
 	Attributes     *SetAttribute `protobuf:"bytes,18,opt,name=attributes,proto3" json:"attributes,omitempty"` // setattr: the changes; its path is ignored
 	// policy: files that have not changed since this time, in Unix nanoseconds, were dealt with by an
 	// earlier run. It is 0 if all files must be examined.
-	Since         int64         `protobuf:"varint,19,opt,name=since,proto3" json:"since,omitempty"`
-	NoReplace     bool          `protobuf:"varint,20,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`                                 // copy: a file fails if the target has another of its name
-	WriteType     *WriteType    `protobuf:"varint,21,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType,oneof" json:"write_type,omitempty"` // copy: the default is THROUGH
-	BlockSize     int64         `protobuf:"varint,22,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`                                 // copy: in bytes; 0 means that of the source
-	Snapshot      *SnapshotSpec `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Since         int64          `protobuf:"varint,19,opt,name=since,proto3" json:"since,omitempty"`
+	NoReplace     bool           `protobuf:"varint,20,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`                                 // copy: a file fails if the target has another of its name
+	WriteType     *WriteType     `protobuf:"varint,21,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType,oneof" json:"write_type,omitempty"` // copy: the default is THROUGH
+	BlockSize     int64          `protobuf:"varint,22,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`                                 // copy: in bytes; 0 means that of the source
+	Migration     *MigrationSpec `protobuf:"bytes,23,opt,name=migration,proto3" json:"migration,omitempty"`
+	Snapshot      *SnapshotSpec  `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1635,11 +1689,72 @@ func (x *JobSpec) GetBlockSize() int64 {
 	return 0
 }
 
+func (x *JobSpec) GetMigration() *MigrationSpec {
+	if x != nil {
+		return x.Migration
+	}
+	return nil
+}
+
 func (x *JobSpec) GetSnapshot() *SnapshotSpec {
 	if x != nil {
 		return x.Snapshot
 	}
 	return nil
+}
+
+// MigrationSpec is the part of a JobSpec for a migrate job. The job's path and its target are
+// under-store mounts, which exchange their paths once the target has all files.
+type MigrationSpec struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ReadOnly      bool                   `protobuf:"varint,1,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`          // the mount is read-only afterwards
+	SourceMount   uint64                 `protobuf:"varint,2,opt,name=source_mount,json=sourceMount,proto3" json:"source_mount,omitempty"` // the ID of the old store's mount; the leader sets it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MigrationSpec) Reset() {
+	*x = MigrationSpec{}
+	mi := &file_forebay_v1_jobs_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MigrationSpec) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MigrationSpec) ProtoMessage() {}
+
+func (x *MigrationSpec) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_jobs_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MigrationSpec.ProtoReflect.Descriptor instead.
+func (*MigrationSpec) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *MigrationSpec) GetReadOnly() bool {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *MigrationSpec) GetSourceMount() uint64 {
+	if x != nil {
+		return x.SourceMount
+	}
+	return 0
 }
 
 // JobRoot is one of a job's paths, as validated by the master.
@@ -1654,7 +1769,7 @@ type JobRoot struct {
 
 func (x *JobRoot) Reset() {
 	*x = JobRoot{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[17]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1781,7 @@ func (x *JobRoot) String() string {
 func (*JobRoot) ProtoMessage() {}
 
 func (x *JobRoot) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[17]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1794,7 @@ func (x *JobRoot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRoot.ProtoReflect.Descriptor instead.
 func (*JobRoot) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{17}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobRoot) GetPath() string {
@@ -1722,7 +1837,7 @@ type JobCounts struct {
 
 func (x *JobCounts) Reset() {
 	*x = JobCounts{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[18]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1849,7 @@ func (x *JobCounts) String() string {
 func (*JobCounts) ProtoMessage() {}
 
 func (x *JobCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[18]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1862,7 @@ func (x *JobCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobCounts.ProtoReflect.Descriptor instead.
 func (*JobCounts) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{18}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobCounts) GetFound() int64 {
@@ -1836,7 +1951,7 @@ type JobRange struct {
 
 func (x *JobRange) Reset() {
 	*x = JobRange{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[19]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1848,7 +1963,7 @@ func (x *JobRange) String() string {
 func (*JobRange) ProtoMessage() {}
 
 func (x *JobRange) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[19]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1861,7 +1976,7 @@ func (x *JobRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRange.ProtoReflect.Descriptor instead.
 func (*JobRange) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{19}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobRange) GetRoot() uint32 {
@@ -1919,6 +2034,7 @@ type Job struct {
 	Held      bool     `protobuf:"varint,21,opt,name=held,proto3" json:"held,omitempty"`                           // see HeldOrder; responses show such a job as paused
 	// The job has a task ready, but no executor is running or asking for one. Only Get sets it.
 	NoExecutor    bool            `protobuf:"varint,22,opt,name=no_executor,json=noExecutor,proto3" json:"no_executor,omitempty"`
+	Pass          MigrationPass   `protobuf:"varint,23,opt,name=pass,proto3,enum=forebay.v1.MigrationPass" json:"pass,omitempty"` // the counts of files are those of this pass
 	Snapshot      *SnapshotResult `protobuf:"bytes,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	ErrorKind     uint32          `protobuf:"varint,31,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"` // the dfs.Kind of the job's first failure, or 0 if that is unknown
 	unknownFields protoimpl.UnknownFields
@@ -1927,7 +2043,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[20]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2055,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[20]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2068,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{20}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Job) GetId() uint64 {
@@ -2109,6 +2225,13 @@ func (x *Job) GetNoExecutor() bool {
 	return false
 }
 
+func (x *Job) GetPass() MigrationPass {
+	if x != nil {
+		return x.Pass
+	}
+	return MigrationPass_MIGRATION_PASS_COPY
+}
+
 func (x *Job) GetSnapshot() *SnapshotResult {
 	if x != nil {
 		return x.Snapshot
@@ -2142,7 +2265,7 @@ type JobTask struct {
 
 func (x *JobTask) Reset() {
 	*x = JobTask{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[21]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2154,7 +2277,7 @@ func (x *JobTask) String() string {
 func (*JobTask) ProtoMessage() {}
 
 func (x *JobTask) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[21]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2167,7 +2290,7 @@ func (x *JobTask) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobTask.ProtoReflect.Descriptor instead.
 func (*JobTask) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{21}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JobTask) GetJob() uint64 {
@@ -2251,7 +2374,7 @@ type SubmitJobRequest struct {
 
 func (x *SubmitJobRequest) Reset() {
 	*x = SubmitJobRequest{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[22]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2386,7 @@ func (x *SubmitJobRequest) String() string {
 func (*SubmitJobRequest) ProtoMessage() {}
 
 func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[22]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2399,7 @@ func (x *SubmitJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitJobRequest.ProtoReflect.Descriptor instead.
 func (*SubmitJobRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{22}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SubmitJobRequest) GetSpec() *JobSpec {
@@ -2312,7 +2435,7 @@ type ListJobsRequest struct {
 
 func (x *ListJobsRequest) Reset() {
 	*x = ListJobsRequest{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[23]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2324,7 +2447,7 @@ func (x *ListJobsRequest) String() string {
 func (*ListJobsRequest) ProtoMessage() {}
 
 func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[23]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2337,7 +2460,7 @@ func (x *ListJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsRequest.ProtoReflect.Descriptor instead.
 func (*ListJobsRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{23}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListJobsRequest) GetIdentity() *Identity {
@@ -2378,7 +2501,7 @@ type ListJobsResponse struct {
 
 func (x *ListJobsResponse) Reset() {
 	*x = ListJobsResponse{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[24]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2513,7 @@ func (x *ListJobsResponse) String() string {
 func (*ListJobsResponse) ProtoMessage() {}
 
 func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[24]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2526,7 @@ func (x *ListJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJobsResponse.ProtoReflect.Descriptor instead.
 func (*ListJobsResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{24}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListJobsResponse) GetJobs() []*Job {
@@ -2430,7 +2553,7 @@ type GetJobRequest struct {
 
 func (x *GetJobRequest) Reset() {
 	*x = GetJobRequest{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[25]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2442,7 +2565,7 @@ func (x *GetJobRequest) String() string {
 func (*GetJobRequest) ProtoMessage() {}
 
 func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[25]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2455,7 +2578,7 @@ func (x *GetJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetJobRequest.ProtoReflect.Descriptor instead.
 func (*GetJobRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{25}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetJobRequest) GetIdentity() *Identity {
@@ -2483,7 +2606,7 @@ type ControlJobRequest struct {
 
 func (x *ControlJobRequest) Reset() {
 	*x = ControlJobRequest{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[26]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2495,7 +2618,7 @@ func (x *ControlJobRequest) String() string {
 func (*ControlJobRequest) ProtoMessage() {}
 
 func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[26]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2508,7 +2631,7 @@ func (x *ControlJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlJobRequest.ProtoReflect.Descriptor instead.
 func (*ControlJobRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{26}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ControlJobRequest) GetIdentity() *Identity {
@@ -2542,7 +2665,7 @@ type LeaseTaskRequest struct {
 
 func (x *LeaseTaskRequest) Reset() {
 	*x = LeaseTaskRequest{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[27]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2554,7 +2677,7 @@ func (x *LeaseTaskRequest) String() string {
 func (*LeaseTaskRequest) ProtoMessage() {}
 
 func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[27]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2567,7 +2690,7 @@ func (x *LeaseTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskRequest.ProtoReflect.Descriptor instead.
 func (*LeaseTaskRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{27}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *LeaseTaskRequest) GetExecutor() string {
@@ -2597,7 +2720,7 @@ type LeaseTaskResponse struct {
 
 func (x *LeaseTaskResponse) Reset() {
 	*x = LeaseTaskResponse{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[28]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2609,7 +2732,7 @@ func (x *LeaseTaskResponse) String() string {
 func (*LeaseTaskResponse) ProtoMessage() {}
 
 func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[28]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2622,7 +2745,7 @@ func (x *LeaseTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseTaskResponse.ProtoReflect.Descriptor instead.
 func (*LeaseTaskResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{28}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LeaseTaskResponse) GetTask() *JobTask {
@@ -2680,15 +2803,16 @@ type ReportTaskRequest struct {
 	Planned []string   `protobuf:"bytes,13,rep,name=planned,proto3" json:"planned,omitempty"` // the first actions of a dry run
 	// The fraction of the job's rate limits that the executor is applying, in millionths.
 	Quota         uint32          `protobuf:"varint,14,opt,name=quota,proto3" json:"quota,omitempty"`
-	Snapshot      *SnapshotResult `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                     // with end
-	ErrorKind     uint32          `protobuf:"varint,16,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"` // the dfs.Kind of the first file's failure, or 0
+	Snapshot      *SnapshotResult `protobuf:"bytes,15,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                        // with end
+	ErrorKind     uint32          `protobuf:"varint,16,opt,name=error_kind,json=errorKind,proto3" json:"error_kind,omitempty"`    // the dfs.Kind of the first file's failure, or 0
+	Pass          MigrationPass   `protobuf:"varint,17,opt,name=pass,proto3,enum=forebay.v1.MigrationPass" json:"pass,omitempty"` // that of the job when the task was leased
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportTaskRequest) Reset() {
 	*x = ReportTaskRequest{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[29]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2700,7 +2824,7 @@ func (x *ReportTaskRequest) String() string {
 func (*ReportTaskRequest) ProtoMessage() {}
 
 func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[29]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2713,7 +2837,7 @@ func (x *ReportTaskRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskRequest.ProtoReflect.Descriptor instead.
 func (*ReportTaskRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{29}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ReportTaskRequest) GetExecutor() string {
@@ -2828,6 +2952,13 @@ func (x *ReportTaskRequest) GetErrorKind() uint32 {
 	return 0
 }
 
+func (x *ReportTaskRequest) GetPass() MigrationPass {
+	if x != nil {
+		return x.Pass
+	}
+	return MigrationPass_MIGRATION_PASS_COPY
+}
+
 type ReportTaskResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revoked       bool                   `protobuf:"varint,1,opt,name=revoked,proto3" json:"revoked,omitempty"` // the executor must abandon the task
@@ -2838,7 +2969,7 @@ type ReportTaskResponse struct {
 
 func (x *ReportTaskResponse) Reset() {
 	*x = ReportTaskResponse{}
-	mi := &file_forebay_v1_jobs_proto_msgTypes[30]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +2981,7 @@ func (x *ReportTaskResponse) String() string {
 func (*ReportTaskResponse) ProtoMessage() {}
 
 func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_jobs_proto_msgTypes[30]
+	mi := &file_forebay_v1_jobs_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +2994,7 @@ func (x *ReportTaskResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportTaskResponse.ProtoReflect.Descriptor instead.
 func (*ReportTaskResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{30}
+	return file_forebay_v1_jobs_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReportTaskResponse) GetRevoked() bool {
@@ -2990,7 +3121,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x03run\x18\x05 \x01(\bR\x03run\x12\x17\n" +
 	"\adry_run\x18\x06 \x01(\bR\x06dryRun\";\n" +
 	"\x10PoliciesResponse\x12'\n" +
-	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\xdc\x05\n" +
+	"\x03set\x18\x01 \x01(\v2\x15.forebay.v1.PolicySetR\x03set\"\x95\x06\n" +
 	"\aJobSpec\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05paths\x18\x02 \x03(\tR\x05paths\x12\x16\n" +
@@ -3019,9 +3150,13 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\n" +
 	"write_type\x18\x15 \x01(\x0e2\x15.forebay.v1.WriteTypeH\x00R\twriteType\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"block_size\x18\x16 \x01(\x03R\tblockSize\x124\n" +
+	"block_size\x18\x16 \x01(\x03R\tblockSize\x127\n" +
+	"\tmigration\x18\x17 \x01(\v2\x19.forebay.v1.MigrationSpecR\tmigration\x124\n" +
 	"\bsnapshot\x18\x1e \x01(\v2\x18.forebay.v1.SnapshotSpecR\bsnapshotB\r\n" +
-	"\v_write_type\"T\n" +
+	"\v_write_type\"O\n" +
+	"\rMigrationSpec\x12\x1b\n" +
+	"\tread_only\x18\x01 \x01(\bR\breadOnly\x12!\n" +
+	"\fsource_mount\x18\x02 \x01(\x04R\vsourceMount\"T\n" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1b\n" +
@@ -3043,7 +3178,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x04root\x18\x01 \x01(\rR\x04root\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\tR\x04last\x12\x16\n" +
-	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xfc\x05\n" +
+	"\x06cursor\x18\x04 \x01(\fR\x06cursor\"\xab\x06\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x04spec\x18\x02 \x01(\v2\x13.forebay.v1.JobSpecR\x04spec\x12)\n" +
@@ -3069,7 +3204,8 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"last_retry\x18\x14 \x01(\tR\tlastRetry\x12\x12\n" +
 	"\x04held\x18\x15 \x01(\bR\x04held\x12\x1f\n" +
 	"\vno_executor\x18\x16 \x01(\bR\n" +
-	"noExecutor\x126\n" +
+	"noExecutor\x12-\n" +
+	"\x04pass\x18\x17 \x01(\x0e2\x19.forebay.v1.MigrationPassR\x04pass\x126\n" +
 	"\bsnapshot\x18\x1e \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\x12\x1d\n" +
 	"\n" +
 	"error_kind\x18\x1f \x01(\rR\terrorKind\"\x96\x02\n" +
@@ -3119,7 +3255,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x03job\x18\x02 \x01(\v2\x0f.forebay.v1.JobR\x03job\x12\x19\n" +
 	"\blease_ns\x18\x03 \x01(\x03R\aleaseNs\x12.\n" +
 	"\bpolicies\x18\x04 \x03(\v2\x12.forebay.v1.PolicyR\bpolicies\x12\x14\n" +
-	"\x05quota\x18\x05 \x01(\rR\x05quota\"\x8d\x04\n" +
+	"\x05quota\x18\x05 \x01(\rR\x05quota\"\xbc\x04\n" +
 	"\x11ReportTaskRequest\x12\x1a\n" +
 	"\bexecutor\x18\x01 \x01(\tR\bexecutor\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x12\n" +
@@ -3138,10 +3274,16 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x05quota\x18\x0e \x01(\rR\x05quota\x126\n" +
 	"\bsnapshot\x18\x0f \x01(\v2\x1a.forebay.v1.SnapshotResultR\bsnapshot\x12\x1d\n" +
 	"\n" +
-	"error_kind\x18\x10 \x01(\rR\terrorKind\"D\n" +
+	"error_kind\x18\x10 \x01(\rR\terrorKind\x12-\n" +
+	"\x04pass\x18\x11 \x01(\x0e2\x19.forebay.v1.MigrationPassR\x04pass\"D\n" +
 	"\x12ReportTaskResponse\x12\x18\n" +
 	"\arevoked\x18\x01 \x01(\bR\arevoked\x12\x14\n" +
-	"\x05quota\x18\x02 \x01(\rR\x05quota*k\n" +
+	"\x05quota\x18\x02 \x01(\rR\x05quota*y\n" +
+	"\rMigrationPass\x12\x17\n" +
+	"\x13MIGRATION_PASS_COPY\x10\x00\x12\x1b\n" +
+	"\x17MIGRATION_PASS_CATCH_UP\x10\x01\x12\x18\n" +
+	"\x14MIGRATION_PASS_FINAL\x10\x02\x12\x18\n" +
+	"\x14MIGRATION_PASS_CACHE\x10\x03*k\n" +
 	"\bJobState\x12\x0e\n" +
 	"\n" +
 	"JOB_QUEUED\x10\x00\x12\x0f\n" +
@@ -3183,123 +3325,128 @@ func file_forebay_v1_jobs_proto_rawDescGZIP() []byte {
 	return file_forebay_v1_jobs_proto_rawDescData
 }
 
-var file_forebay_v1_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_forebay_v1_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_forebay_v1_jobs_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
+var file_forebay_v1_jobs_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_forebay_v1_jobs_proto_goTypes = []any{
-	(JobState)(0),                       // 0: forebay.v1.JobState
-	(JobAction)(0),                      // 1: forebay.v1.JobAction
-	(PendingFile_State)(0),              // 2: forebay.v1.PendingFile.State
-	(ControlJobRequest_Action)(0),       // 3: forebay.v1.ControlJobRequest.Action
-	(*ListStoredSnapshotsRequest)(nil),  // 4: forebay.v1.ListStoredSnapshotsRequest
-	(*ListStoredSnapshotsResponse)(nil), // 5: forebay.v1.ListStoredSnapshotsResponse
-	(*StoredSnapshot)(nil),              // 6: forebay.v1.StoredSnapshot
-	(*SnapshotSpec)(nil),                // 7: forebay.v1.SnapshotSpec
-	(*SnapshotResult)(nil),              // 8: forebay.v1.SnapshotResult
-	(*PersistStatusRequest)(nil),        // 9: forebay.v1.PersistStatusRequest
-	(*PersistStatusResponse)(nil),       // 10: forebay.v1.PersistStatusResponse
-	(*PendingFile)(nil),                 // 11: forebay.v1.PendingFile
-	(*DecommissioningWorker)(nil),       // 12: forebay.v1.DecommissioningWorker
-	(*DecommissioningWorkers)(nil),      // 13: forebay.v1.DecommissioningWorkers
-	(*DecommissionRequest)(nil),         // 14: forebay.v1.DecommissionRequest
-	(*DecommissionResponse)(nil),        // 15: forebay.v1.DecommissionResponse
-	(*Policy)(nil),                      // 16: forebay.v1.Policy
-	(*PolicySet)(nil),                   // 17: forebay.v1.PolicySet
-	(*PoliciesRequest)(nil),             // 18: forebay.v1.PoliciesRequest
-	(*PoliciesResponse)(nil),            // 19: forebay.v1.PoliciesResponse
-	(*JobSpec)(nil),                     // 20: forebay.v1.JobSpec
-	(*JobRoot)(nil),                     // 21: forebay.v1.JobRoot
-	(*JobCounts)(nil),                   // 22: forebay.v1.JobCounts
-	(*JobRange)(nil),                    // 23: forebay.v1.JobRange
-	(*Job)(nil),                         // 24: forebay.v1.Job
-	(*JobTask)(nil),                     // 25: forebay.v1.JobTask
-	(*SubmitJobRequest)(nil),            // 26: forebay.v1.SubmitJobRequest
-	(*ListJobsRequest)(nil),             // 27: forebay.v1.ListJobsRequest
-	(*ListJobsResponse)(nil),            // 28: forebay.v1.ListJobsResponse
-	(*GetJobRequest)(nil),               // 29: forebay.v1.GetJobRequest
-	(*ControlJobRequest)(nil),           // 30: forebay.v1.ControlJobRequest
-	(*LeaseTaskRequest)(nil),            // 31: forebay.v1.LeaseTaskRequest
-	(*LeaseTaskResponse)(nil),           // 32: forebay.v1.LeaseTaskResponse
-	(*ReportTaskRequest)(nil),           // 33: forebay.v1.ReportTaskRequest
-	(*ReportTaskResponse)(nil),          // 34: forebay.v1.ReportTaskResponse
-	(*Identity)(nil),                    // 35: forebay.v1.Identity
-	(*DatasetSnapshot)(nil),             // 36: forebay.v1.DatasetSnapshot
-	(*SnapshotSource)(nil),              // 37: forebay.v1.SnapshotSource
-	(*Handover)(nil),                    // 38: forebay.v1.Handover
-	(*SetAttribute)(nil),                // 39: forebay.v1.SetAttribute
-	(WriteType)(0),                      // 40: forebay.v1.WriteType
-	(*Error)(nil),                       // 41: forebay.v1.Error
+	(MigrationPass)(0),                  // 0: forebay.v1.MigrationPass
+	(JobState)(0),                       // 1: forebay.v1.JobState
+	(JobAction)(0),                      // 2: forebay.v1.JobAction
+	(PendingFile_State)(0),              // 3: forebay.v1.PendingFile.State
+	(ControlJobRequest_Action)(0),       // 4: forebay.v1.ControlJobRequest.Action
+	(*ListStoredSnapshotsRequest)(nil),  // 5: forebay.v1.ListStoredSnapshotsRequest
+	(*ListStoredSnapshotsResponse)(nil), // 6: forebay.v1.ListStoredSnapshotsResponse
+	(*StoredSnapshot)(nil),              // 7: forebay.v1.StoredSnapshot
+	(*SnapshotSpec)(nil),                // 8: forebay.v1.SnapshotSpec
+	(*SnapshotResult)(nil),              // 9: forebay.v1.SnapshotResult
+	(*PersistStatusRequest)(nil),        // 10: forebay.v1.PersistStatusRequest
+	(*PersistStatusResponse)(nil),       // 11: forebay.v1.PersistStatusResponse
+	(*PendingFile)(nil),                 // 12: forebay.v1.PendingFile
+	(*DecommissioningWorker)(nil),       // 13: forebay.v1.DecommissioningWorker
+	(*DecommissioningWorkers)(nil),      // 14: forebay.v1.DecommissioningWorkers
+	(*DecommissionRequest)(nil),         // 15: forebay.v1.DecommissionRequest
+	(*DecommissionResponse)(nil),        // 16: forebay.v1.DecommissionResponse
+	(*Policy)(nil),                      // 17: forebay.v1.Policy
+	(*PolicySet)(nil),                   // 18: forebay.v1.PolicySet
+	(*PoliciesRequest)(nil),             // 19: forebay.v1.PoliciesRequest
+	(*PoliciesResponse)(nil),            // 20: forebay.v1.PoliciesResponse
+	(*JobSpec)(nil),                     // 21: forebay.v1.JobSpec
+	(*MigrationSpec)(nil),               // 22: forebay.v1.MigrationSpec
+	(*JobRoot)(nil),                     // 23: forebay.v1.JobRoot
+	(*JobCounts)(nil),                   // 24: forebay.v1.JobCounts
+	(*JobRange)(nil),                    // 25: forebay.v1.JobRange
+	(*Job)(nil),                         // 26: forebay.v1.Job
+	(*JobTask)(nil),                     // 27: forebay.v1.JobTask
+	(*SubmitJobRequest)(nil),            // 28: forebay.v1.SubmitJobRequest
+	(*ListJobsRequest)(nil),             // 29: forebay.v1.ListJobsRequest
+	(*ListJobsResponse)(nil),            // 30: forebay.v1.ListJobsResponse
+	(*GetJobRequest)(nil),               // 31: forebay.v1.GetJobRequest
+	(*ControlJobRequest)(nil),           // 32: forebay.v1.ControlJobRequest
+	(*LeaseTaskRequest)(nil),            // 33: forebay.v1.LeaseTaskRequest
+	(*LeaseTaskResponse)(nil),           // 34: forebay.v1.LeaseTaskResponse
+	(*ReportTaskRequest)(nil),           // 35: forebay.v1.ReportTaskRequest
+	(*ReportTaskResponse)(nil),          // 36: forebay.v1.ReportTaskResponse
+	(*Identity)(nil),                    // 37: forebay.v1.Identity
+	(*DatasetSnapshot)(nil),             // 38: forebay.v1.DatasetSnapshot
+	(*SnapshotSource)(nil),              // 39: forebay.v1.SnapshotSource
+	(*Handover)(nil),                    // 40: forebay.v1.Handover
+	(*SetAttribute)(nil),                // 41: forebay.v1.SetAttribute
+	(WriteType)(0),                      // 42: forebay.v1.WriteType
+	(*Error)(nil),                       // 43: forebay.v1.Error
 }
 var file_forebay_v1_jobs_proto_depIdxs = []int32{
-	35, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
-	6,  // 1: forebay.v1.ListStoredSnapshotsResponse.snapshots:type_name -> forebay.v1.StoredSnapshot
-	36, // 2: forebay.v1.StoredSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	37, // 3: forebay.v1.SnapshotSpec.source:type_name -> forebay.v1.SnapshotSource
-	36, // 4: forebay.v1.SnapshotResult.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	35, // 5: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
-	11, // 6: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
-	2,  // 7: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
-	38, // 8: forebay.v1.DecommissioningWorker.handover:type_name -> forebay.v1.Handover
-	12, // 9: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
-	35, // 10: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
-	12, // 11: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
-	16, // 12: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
-	35, // 13: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
-	35, // 14: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
-	16, // 15: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
-	17, // 16: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
-	39, // 17: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
-	40, // 18: forebay.v1.JobSpec.write_type:type_name -> forebay.v1.WriteType
-	7,  // 19: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
-	20, // 20: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
-	21, // 21: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
-	35, // 22: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
-	0,  // 23: forebay.v1.Job.state:type_name -> forebay.v1.JobState
-	22, // 24: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
-	23, // 25: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
-	8,  // 26: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
-	1,  // 27: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
-	23, // 28: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
-	20, // 29: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
-	35, // 30: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
-	35, // 31: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
-	24, // 32: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
-	35, // 33: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
-	35, // 34: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
-	3,  // 35: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
-	25, // 36: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
-	24, // 37: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
-	16, // 38: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
-	22, // 39: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
-	41, // 40: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
-	25, // 41: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
-	23, // 42: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
-	23, // 43: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
-	8,  // 44: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
-	26, // 45: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
-	27, // 46: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
-	29, // 47: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
-	30, // 48: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
-	31, // 49: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
-	33, // 50: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
-	18, // 51: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
-	14, // 52: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
-	9,  // 53: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
-	4,  // 54: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
-	24, // 55: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
-	28, // 56: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
-	24, // 57: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
-	24, // 58: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
-	32, // 59: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
-	34, // 60: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
-	19, // 61: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
-	15, // 62: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
-	10, // 63: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
-	5,  // 64: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
-	55, // [55:65] is the sub-list for method output_type
-	45, // [45:55] is the sub-list for method input_type
-	45, // [45:45] is the sub-list for extension type_name
-	45, // [45:45] is the sub-list for extension extendee
-	0,  // [0:45] is the sub-list for field type_name
+	37, // 0: forebay.v1.ListStoredSnapshotsRequest.identity:type_name -> forebay.v1.Identity
+	7,  // 1: forebay.v1.ListStoredSnapshotsResponse.snapshots:type_name -> forebay.v1.StoredSnapshot
+	38, // 2: forebay.v1.StoredSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	39, // 3: forebay.v1.SnapshotSpec.source:type_name -> forebay.v1.SnapshotSource
+	38, // 4: forebay.v1.SnapshotResult.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	37, // 5: forebay.v1.PersistStatusRequest.identity:type_name -> forebay.v1.Identity
+	12, // 6: forebay.v1.PersistStatusResponse.files:type_name -> forebay.v1.PendingFile
+	3,  // 7: forebay.v1.PendingFile.state:type_name -> forebay.v1.PendingFile.State
+	40, // 8: forebay.v1.DecommissioningWorker.handover:type_name -> forebay.v1.Handover
+	13, // 9: forebay.v1.DecommissioningWorkers.workers:type_name -> forebay.v1.DecommissioningWorker
+	37, // 10: forebay.v1.DecommissionRequest.identity:type_name -> forebay.v1.Identity
+	13, // 11: forebay.v1.DecommissionResponse.workers:type_name -> forebay.v1.DecommissioningWorker
+	17, // 12: forebay.v1.PolicySet.policies:type_name -> forebay.v1.Policy
+	37, // 13: forebay.v1.PolicySet.owner:type_name -> forebay.v1.Identity
+	37, // 14: forebay.v1.PoliciesRequest.identity:type_name -> forebay.v1.Identity
+	17, // 15: forebay.v1.PoliciesRequest.put:type_name -> forebay.v1.Policy
+	18, // 16: forebay.v1.PoliciesResponse.set:type_name -> forebay.v1.PolicySet
+	41, // 17: forebay.v1.JobSpec.attributes:type_name -> forebay.v1.SetAttribute
+	42, // 18: forebay.v1.JobSpec.write_type:type_name -> forebay.v1.WriteType
+	22, // 19: forebay.v1.JobSpec.migration:type_name -> forebay.v1.MigrationSpec
+	8,  // 20: forebay.v1.JobSpec.snapshot:type_name -> forebay.v1.SnapshotSpec
+	21, // 21: forebay.v1.Job.spec:type_name -> forebay.v1.JobSpec
+	23, // 22: forebay.v1.Job.roots:type_name -> forebay.v1.JobRoot
+	37, // 23: forebay.v1.Job.owner:type_name -> forebay.v1.Identity
+	1,  // 24: forebay.v1.Job.state:type_name -> forebay.v1.JobState
+	24, // 25: forebay.v1.Job.counts:type_name -> forebay.v1.JobCounts
+	25, // 26: forebay.v1.Job.next:type_name -> forebay.v1.JobRange
+	0,  // 27: forebay.v1.Job.pass:type_name -> forebay.v1.MigrationPass
+	9,  // 28: forebay.v1.Job.snapshot:type_name -> forebay.v1.SnapshotResult
+	2,  // 29: forebay.v1.JobTask.action:type_name -> forebay.v1.JobAction
+	25, // 30: forebay.v1.JobTask.range:type_name -> forebay.v1.JobRange
+	21, // 31: forebay.v1.SubmitJobRequest.spec:type_name -> forebay.v1.JobSpec
+	37, // 32: forebay.v1.SubmitJobRequest.identity:type_name -> forebay.v1.Identity
+	37, // 33: forebay.v1.ListJobsRequest.identity:type_name -> forebay.v1.Identity
+	26, // 34: forebay.v1.ListJobsResponse.jobs:type_name -> forebay.v1.Job
+	37, // 35: forebay.v1.GetJobRequest.identity:type_name -> forebay.v1.Identity
+	37, // 36: forebay.v1.ControlJobRequest.identity:type_name -> forebay.v1.Identity
+	4,  // 37: forebay.v1.ControlJobRequest.action:type_name -> forebay.v1.ControlJobRequest.Action
+	27, // 38: forebay.v1.LeaseTaskResponse.task:type_name -> forebay.v1.JobTask
+	26, // 39: forebay.v1.LeaseTaskResponse.job:type_name -> forebay.v1.Job
+	17, // 40: forebay.v1.LeaseTaskResponse.policies:type_name -> forebay.v1.Policy
+	24, // 41: forebay.v1.ReportTaskRequest.counts:type_name -> forebay.v1.JobCounts
+	43, // 42: forebay.v1.ReportTaskRequest.error:type_name -> forebay.v1.Error
+	27, // 43: forebay.v1.ReportTaskRequest.found:type_name -> forebay.v1.JobTask
+	25, // 44: forebay.v1.ReportTaskRequest.began:type_name -> forebay.v1.JobRange
+	25, // 45: forebay.v1.ReportTaskRequest.next:type_name -> forebay.v1.JobRange
+	9,  // 46: forebay.v1.ReportTaskRequest.snapshot:type_name -> forebay.v1.SnapshotResult
+	0,  // 47: forebay.v1.ReportTaskRequest.pass:type_name -> forebay.v1.MigrationPass
+	28, // 48: forebay.v1.Jobs.Submit:input_type -> forebay.v1.SubmitJobRequest
+	29, // 49: forebay.v1.Jobs.List:input_type -> forebay.v1.ListJobsRequest
+	31, // 50: forebay.v1.Jobs.Get:input_type -> forebay.v1.GetJobRequest
+	32, // 51: forebay.v1.Jobs.Control:input_type -> forebay.v1.ControlJobRequest
+	33, // 52: forebay.v1.Jobs.Lease:input_type -> forebay.v1.LeaseTaskRequest
+	35, // 53: forebay.v1.Jobs.Report:input_type -> forebay.v1.ReportTaskRequest
+	19, // 54: forebay.v1.Jobs.Policies:input_type -> forebay.v1.PoliciesRequest
+	15, // 55: forebay.v1.Jobs.Decommission:input_type -> forebay.v1.DecommissionRequest
+	10, // 56: forebay.v1.Jobs.PersistStatus:input_type -> forebay.v1.PersistStatusRequest
+	5,  // 57: forebay.v1.Jobs.ListStoredSnapshots:input_type -> forebay.v1.ListStoredSnapshotsRequest
+	26, // 58: forebay.v1.Jobs.Submit:output_type -> forebay.v1.Job
+	30, // 59: forebay.v1.Jobs.List:output_type -> forebay.v1.ListJobsResponse
+	26, // 60: forebay.v1.Jobs.Get:output_type -> forebay.v1.Job
+	26, // 61: forebay.v1.Jobs.Control:output_type -> forebay.v1.Job
+	34, // 62: forebay.v1.Jobs.Lease:output_type -> forebay.v1.LeaseTaskResponse
+	36, // 63: forebay.v1.Jobs.Report:output_type -> forebay.v1.ReportTaskResponse
+	20, // 64: forebay.v1.Jobs.Policies:output_type -> forebay.v1.PoliciesResponse
+	16, // 65: forebay.v1.Jobs.Decommission:output_type -> forebay.v1.DecommissionResponse
+	11, // 66: forebay.v1.Jobs.PersistStatus:output_type -> forebay.v1.PersistStatusResponse
+	6,  // 67: forebay.v1.Jobs.ListStoredSnapshots:output_type -> forebay.v1.ListStoredSnapshotsResponse
+	58, // [58:68] is the sub-list for method output_type
+	48, // [48:58] is the sub-list for method input_type
+	48, // [48:48] is the sub-list for extension type_name
+	48, // [48:48] is the sub-list for extension extendee
+	0,  // [0:48] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_jobs_proto_init() }
@@ -3318,8 +3465,8 @@ func file_forebay_v1_jobs_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_jobs_proto_rawDesc), len(file_forebay_v1_jobs_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   31,
+			NumEnums:      5,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

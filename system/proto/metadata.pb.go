@@ -5778,11 +5778,14 @@ func (x *UnmountUfs) GetDiscard() bool {
 // ChangeMount makes the under-store mount at path read-only or writable. If swap is set, the two
 // mounts also exchange their paths atomically. Open files keep using their original under store.
 type ChangeMount struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	ReadOnly      bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	Swap          string                 `protobuf:"bytes,3,opt,name=swap,proto3" json:"swap,omitempty"`
-	Update        *MountUpdate           `protobuf:"bytes,4,opt,name=update,proto3" json:"update,omitempty"` // if set, read_only and swap are ignored
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Path     string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	ReadOnly bool                   `protobuf:"varint,2,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	Swap     string                 `protobuf:"bytes,3,opt,name=swap,proto3" json:"swap,omitempty"`
+	Update   *MountUpdate           `protobuf:"bytes,4,opt,name=update,proto3" json:"update,omitempty"` // if set, the other changes are ignored
+	// The ID of a migrate job, whose executor sends the request. Without swap, the job freezes the
+	// mount at path; see Mount.frozen_by. With swap, the mount there must still be frozen by the job.
+	Migration     uint64 `protobuf:"varint,5,opt,name=migration,proto3" json:"migration,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5843,6 +5846,13 @@ func (x *ChangeMount) GetUpdate() *MountUpdate {
 		return x.Update
 	}
 	return nil
+}
+
+func (x *ChangeMount) GetMigration() uint64 {
+	if x != nil {
+		return x.Migration
+	}
+	return 0
 }
 
 // MountUpdate changes the settings that are present and keeps the others.
@@ -6953,12 +6963,13 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"UnmountUfs\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x18\n" +
-	"\adiscard\x18\x03 \x01(\bR\adiscard\"\x83\x01\n" +
+	"\adiscard\x18\x03 \x01(\bR\adiscard\"\xa1\x01\n" +
 	"\vChangeMount\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x12\n" +
 	"\x04swap\x18\x03 \x01(\tR\x04swap\x12/\n" +
-	"\x06update\x18\x04 \x01(\v2\x17.forebay.v1.MountUpdateR\x06update\"\xf2\x02\n" +
+	"\x06update\x18\x04 \x01(\v2\x17.forebay.v1.MountUpdateR\x06update\x12\x1c\n" +
+	"\tmigration\x18\x05 \x01(\x04R\tmigration\"\xf2\x02\n" +
 	"\vMountUpdate\x12H\n" +
 	"\vset_options\x18\x01 \x03(\v2'.forebay.v1.MountUpdate.SetOptionsEntryR\n" +
 	"setOptions\x12#\n" +

@@ -5796,6 +5796,11 @@ func (m *ChangeMount) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Migration != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Migration))
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.Update != nil {
 		size, err := m.Update.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -8766,6 +8771,9 @@ func (m *ChangeMount) SizeVT() (n int) {
 	if m.Update != nil {
 		l = m.Update.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.Migration != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.Migration))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -22532,6 +22540,25 @@ func (m *ChangeMount) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Migration", wireType)
+			}
+			m.Migration = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.Migration |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

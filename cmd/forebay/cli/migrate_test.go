@@ -37,6 +37,7 @@ func testMigrateTable(t *testing.T) {
 		{line: "fs mount --read-only AT/m.migration file://LOCAL/new"},
 		{line: "fs migrate AT/m file://LOCAL/third", code: exitExists, errs: "unmount it first"},
 		{line: "fs migrate AT/m file://LOCAL/new --verify", has: "AT/m is now stored in file://LOCAL/new"},
+		{line: "fs migrate AT/m file://LOCAL/new", has: "AT/m is now stored in file://LOCAL/new"},
 		{line: "fs cat AT/m/d/f", out: "content"},
 		{line: "fs cat AT/m.migration/d/f", out: "content"},
 		{line: "fs rm AT/m.migration/d/f", code: exitPermission, errs: "read-only"},
@@ -44,10 +45,11 @@ func testMigrateTable(t *testing.T) {
 		{line: "fs unmount AT/m.migration"},
 		{line: "fs unmount AT/m"},
 		{line: "fs mount --read-only --shared --sync 1h AT/m file://LOCAL/old"},
-		// As left by a migration that was interrupted during its final copy.
-		{line: "fs mount AT/m.migration file://LOCAL/third"},
-		{line: "fs migrate AT/m file://LOCAL/third", code: exitUsage, errs: "--read-only=false"},
-		{line: "fs migrate AT/m file://LOCAL/third --read-only=false", has: "now"},
+		// As left by a command that was killed.
+		{line: "fs migrate AT/m file://LOCAL/third --read-only=false --max-requests 1 --background", out: "2\n"},
+		{line: "fs migrate AT/m file://LOCAL/third --verify", code: exitWrongState, errs: "without --verify"},
+		{line: "--user eve fs migrate AT/m file://LOCAL/third", code: exitPermission, errs: "superuser"},
+		{line: "fs migrate AT/m file://LOCAL/third", has: "now", errs: "job 2 is already migrating"},
 		{line: "fs put LOCAL/full/f AT/m/d/more"},
 		{line: "fs unmount AT/m.migration"},
 		{line: "fs migrate AT/m file://LOCAL/fourth --read-only", has: "now"},

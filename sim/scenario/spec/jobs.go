@@ -96,7 +96,9 @@ func (s *Scenario) validateJobs() (err error) {
 const JobPollInterval = time.Second
 
 // jobOperations lists the operations that need job executors.
-var jobOperations = []string{"tenants", "job", "drain", "mirror", "external-symlink", "import", "snapshot"}
+var jobOperations = []string{
+	"tenants", "job", "drain", "mirror", "migrate", "external-symlink", "import", "snapshot",
+}
 
 // NeedsJobs reports whether workers must run job executors. Idle executors still generate events,
 // which slows down large clusters.

@@ -69,6 +69,8 @@ type Mount struct {
 	// SyncInterval is how old metadata may get before it is compared with the under store. Zero
 	// means on every access. It may also be dfs.SyncAuto, the CLI's default, or dfs.SyncNever.
 	SyncInterval time.Duration
+	// FrozenBy is the migrate job that keeps the mount read-only, or 0. Only Mounts sets it.
+	FrozenBy uint64
 }
 
 // Mount mounts an under store at m.Path, ignoring m.ID. The master first checks that the store is
@@ -154,7 +156,7 @@ func (c *Client) Mounts(ctx context.Context) ([]Mount, error) {
 	for i, m := range result.Mounts {
 		mounts[i] = Mount{
 			ID: dfs.MountID(m.Id), Path: dfs.Path(m.Path), URI: m.Uri, ReadOnly: m.ReadOnly, Shared: m.Shared,
-			Options: m.Options, SyncInterval: time.Duration(m.SyncInterval),
+			Options: m.Options, SyncInterval: time.Duration(m.SyncInterval), FrozenBy: m.FrozenBy,
 		}
 	}
 	return mounts, nil

@@ -82,6 +82,7 @@ type JobInfo struct {
 	MaxRate    int64      `json:"maxRate,omitempty"` // bytes per second
 	MaxReqs    int32      `json:"maxRequests,omitempty"`
 	LastRetry  string     `json:"lastRetry,omitempty"` // the error behind the latest retry
+	Pass       string     `json:"pass,omitempty"`      // of a migration: copy, catch-up, final or cache
 	// Snapshot is the dataset snapshot that the job has created or imported.
 	Snapshot *SnapshotInfo `json:"snapshot,omitempty"`
 }
@@ -116,6 +117,7 @@ type MountInfo struct {
 	Shared       bool              `json:"shared"`
 	SyncInterval string            `json:"syncInterval"`
 	Options      map[string]string `json:"options,omitempty"`
+	FrozenBy     uint64            `json:"frozenBy,omitempty"` // the migrate job that keeps the mount read-only
 }
 
 // DescribeJob returns the JSON form of a job.
@@ -139,7 +141,7 @@ func DescribeJob(j *pb.Job) JobInfo {
 		Repaired: n.GetRepaired(), Planned: j.Planned,
 		Priority: j.GetSpec().GetPriority(), After: j.GetSpec().GetAfter(), MaxRate: j.GetSpec().GetMaxRate(),
 		MaxReqs:   j.GetSpec().GetMaxRequests(),
-		LastRetry: j.LastRetry, Snapshot: DescribeSnapshotJob(j),
+		LastRetry: j.LastRetry, Pass: MigrationPass(j), Snapshot: DescribeSnapshotJob(j),
 	}
 }
 
@@ -211,5 +213,7 @@ func TypeName(s *dfs.FileStatus) string {
 
 // DescribeMount returns the JSON form of an under-store mount.
 func DescribeMount(m Mount) MountInfo {
-	return MountInfo{string(m.Path), m.URI, uint64(m.ID), m.ReadOnly, m.Shared, SyncText(m.SyncInterval), m.Options}
+	return MountInfo{
+		string(m.Path), m.URI, uint64(m.ID), m.ReadOnly, m.Shared, SyncText(m.SyncInterval), m.Options, m.FrozenBy,
+	}
 }

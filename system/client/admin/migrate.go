@@ -2,12 +2,12 @@ package admin
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/parts"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
@@ -18,13 +18,8 @@ import (
 // migration. The temporary mount holds the new store during the copy, and the old store afterwards.
 const MigrationSuffix = ".migration"
 
-const (
-	// drainTimeout bounds the wait for pending writes to reach the old store.
-	drainTimeout      = 10 * time.Minute
-	drainPollInterval = 300 * time.Millisecond
-)
-
-// A Migration moves an under-store mount to another store while applications keep reading it.
+// A Migration moves an under-store mount to another store while applications keep using it. Prepare
+// mounts the new store, and a job does the rest.
 type Migration struct {
 	// Path is the mount to migrate. URI and Options describe the new store, which must be empty.
 	Path    dfs.Path
@@ -32,69 +27,58 @@ type Migration struct {
 	Options map[string]string
 	// ReadOnly sets whether the mount is read-only afterwards. If it is nil, the setting is kept.
 	ReadOnly *bool
-	// Verify compares the checksums in both stores before the switch.
-	Verify bool
-	// SkipUnmappable continues past store entries that have no valid path, instead of failing.
-	SkipUnmappable bool
-
-	// WaitForJob must block until a copy job has ended, and return an error unless it succeeded.
-	WaitForJob func(ctx context.Context, id uint64) error
-	// Warnf receives advice on the state in which a failed migration has left the mount.
-	Warnf func(format string, args ...any)
 }
 
-// Run performs the migration in seven idempotent steps:
-//
-//  1. Mount the new store read-only at Path + MigrationSuffix.
-//  2. Check that it is empty, and make it writable.
-//  3. Copy all files while applications keep writing.
-//  4. Make the old mount read-only, and wait for pending writes to be persisted.
-//  5. Copy what has changed, and remove what has been deleted.
-//  6. Give the copies everything else that is attached to their paths; see mirror.
-//  7. Swap the two mounts atomically.
-//
-// Progress is recorded only in the mount table, so an interrupted migration can be resumed from any
-// machine by calling Run again. If one of the last three steps fails, Run restores the mount's
-// read-only setting. A process that is killed during those steps cannot do so, and the next Run
-// then requires ReadOnly.
-func (m *Migration) Run(ctx context.Context, h host.Host, c *client.Client) error {
-	c = parts.NoFollow(c)
-	if err := m.checkNoSnapshots(ctx, c); err != nil {
-		return err
+// MigrationPass returns the name of the current pass of a migrate job, or "" for other jobs.
+func MigrationPass(j *pb.Job) string {
+	if j.GetSpec().GetKind() != job.Migrate {
+		return ""
+	}
+	name := strings.TrimPrefix(j.Pass.String(), "MIGRATION_PASS_")
+	return strings.ToLower(strings.ReplaceAll(name, "_", "-"))
+}
+
+// Running returns the unfinished job that migrates m.Path to m.URI, or nil.
+func (m *Migration) Running(ctx context.Context, c *client.Client) (*pb.Job, error) {
+	current, staging, _, err := m.Mounts(ctx, c)
+	if err != nil || current == nil || staging == nil {
+		return nil, err
 	}
 
-	staging := m.Path + MigrationSuffix
-	readOnly, err := m.prepare(ctx, c, staging)
-	if err != nil {
-		return err
-	}
+	for j, err := range For(c).Jobs(ctx, false) {
+		if err != nil {
+			return nil, err
+		}
+		if j.Spec.Kind != job.Migrate || j.Spec.Paths[0] != string(m.Path) {
+			continue
+		}
 
-	if err := m.copy(ctx, c, staging, false); err != nil {
-		m.Warnf("%s is unchanged. Run the migration again to continue, or abandon it with 'forebay fs unmount %s'.",
-			m.Path, staging)
-		return err
-	}
-
-	if err := changeMountWhenDrained(ctx, h, c, m.Path, true, ""); err != nil {
-		return err
-	}
-
-	err = m.copy(ctx, c, staging, m.Verify)
-	if err == nil {
-		err = mirrorTree(ctx, h, c, m.Path, staging)
-	}
-	if err == nil {
-		err = changeMountWhenDrained(ctx, h, c, staging, readOnly, m.Path)
-	}
-
-	if err != nil {
-		// Restore the original read-only setting even if ctx was canceled, so that writes can
-		// resume.
-		if undo := For(c).ChangeMount(context.WithoutCancel(ctx), m.Path, readOnly, ""); undo != nil {
-			m.Warnf("%s stays read-only: %v", m.Path, undo)
+		target := staging
+		if uint64(current.ID) != j.Spec.Migration.GetSourceMount() { // The job has switched them.
+			target = current
+		}
+		if target.URI == m.URI {
+			return j, nil
 		}
 	}
-	return err
+	return nil, nil
+}
+
+// Mounts returns the mount at m.Path, the temporary mount, and one that is below m.Path. Each is
+// nil if there is none.
+func (m *Migration) Mounts(ctx context.Context, c *client.Client) (current, staging, nested *Mount, _ error) {
+	mounts, err := For(c).Mounts(ctx)
+	for i := range mounts {
+		switch p := mounts[i].Path; {
+		case p == m.Path:
+			current = &mounts[i]
+		case p == m.Path+MigrationSuffix:
+			staging = &mounts[i]
+		case m.Path.Contains(p):
+			nested = &mounts[i]
+		}
+	}
+	return current, staging, nested, err
 }
 
 // checkNoSnapshots returns the error with which the swap would fail, before anything is copied.
@@ -110,30 +94,22 @@ func (m *Migration) checkNoSnapshots(ctx context.Context, c *client.Client) erro
 	return nil
 }
 
-// prepare mounts the new store at staging and checks that it is empty. It reports whether the mount
-// is to be read-only after the migration.
-func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.Path) (readOnly bool, err error) {
+// Prepare mounts the new store at Path + MigrationSuffix, and checks that it is empty. It then
+// makes spec the job that migrates the mount, keeping options such as Verify and the rate limits.
+//
+// If an earlier job has failed or was canceled, the new store is still mounted, and the next job
+// skips the files that are there.
+func (m *Migration) Prepare(ctx context.Context, c *client.Client, spec *pb.JobSpec) error {
 	const op = "migrate"
-	mounts, err := For(c).Mounts(ctx)
-	if err != nil {
-		return false, err
+	c = parts.NoFollow(c)
+	if err := m.checkNoSnapshots(ctx, c); err != nil {
+		return err
 	}
 
-	var old, next, nested *Mount
-	for i := range mounts {
-		switch mounts[i].Path {
-		case m.Path:
-			old = &mounts[i]
-		case staging:
-			next = &mounts[i]
-		default:
-			if m.Path.Contains(mounts[i].Path) {
-				nested = &mounts[i]
-			}
-		}
-	}
-
+	staging := m.Path + MigrationSuffix
+	old, next, nested, err := m.Mounts(ctx, c)
 	switch {
+	case err != nil:
 	case m.Path.IsRoot():
 		err = dfs.Errorf(dfs.InvalidArgument, op, "/",
 			"the root mount cannot be migrated: migrate the mounts below it, or copy its files")
@@ -145,10 +121,6 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 		err = dfs.Errorf(dfs.NotEmpty, op, string(m.Path), "the mount at %s is below it: unmount that first",
 			nested.Path)
 	case next == nil:
-		if err := checkCopyable(ctx, c, m.Path); err != nil {
-			return false, err
-		}
-
 		next = &Mount{
 			Path: staging, URI: m.URI, Options: m.Options, ReadOnly: true,
 			Shared: old.Shared, SyncInterval: syncIntervalAfter(old),
@@ -156,35 +128,41 @@ func (m *Migration) prepare(ctx context.Context, c *client.Client, staging dfs.P
 		err = For(c).Mount(ctx, *next)
 	case next.URI != m.URI:
 		err = dfs.Errorf(dfs.AlreadyExists, op, string(staging), "%s is mounted here: unmount it first", next.URI)
-	case !next.ReadOnly && old.ReadOnly && m.ReadOnly == nil:
-		err = dfs.Errorf(dfs.InvalidArgument, op, string(m.Path),
-			"it is read-only, possibly because a migration was interrupted: "+
-				"choose its final setting with --read-only or --read-only=false")
+	case old.FrozenBy != 0: // Its own setting is hidden until the leader has noticed the end of that job.
+		err = dfs.Errorf(dfs.Conflict, op, string(m.Path), "job %d still keeps it read-only: try again", old.FrozenBy)
 	}
 
 	if err != nil {
-		return false, err
+		return err
 	}
 	if next.ReadOnly { // The new store becomes writable only after it was found to be empty.
 		err = m.requireEmpty(ctx, c, staging)
 	} else {
-		err = undoMirror(ctx, c, staging)
+		err = clearQuotas(ctx, c, staging)
 	}
 
+	spec.Kind = job.Migrate
+	spec.Paths = []string{string(m.Path)}
+	spec.Target = string(staging)
+	spec.Migration = &pb.MigrationSpec{ReadOnly: old.ReadOnly}
 	if m.ReadOnly != nil {
-		return *m.ReadOnly, err
+		spec.Migration.ReadOnly = *m.ReadOnly
 	}
-	return old.ReadOnly, err
+	return err
 }
 
-// checkCopyable returns an error if the tree at root has a file that a copy job would refuse.
-func checkCopyable(ctx context.Context, c *client.Client, root dfs.Path) error {
-	return c.WalkDir(ctx, string(root), func(_ string, s *dfs.FileStatus, err error) error {
+// clearQuotas removes the quotas that a failed switch has left in the tree root. The next copy
+// could exceed them, because it removes deleted files last.
+func clearQuotas(ctx context.Context, c *client.Client, root dfs.Path) error {
+	for u, err := range For(c).Quotas(ctx) {
+		if err == nil && root.Contains(dfs.Path(u.Path)) {
+			err = For(c).SetQuota(ctx, dfs.Path(u.Path), new(int64(0)), new(int64(0)))
+		}
 		if err != nil {
 			return err
 		}
-		return s.CheckCopyable()
-	}, client.WithoutSync())
+	}
+	return nil
 }
 
 // requireEmpty makes the new store writable if it is empty. Otherwise it unmounts the store and
@@ -207,35 +185,6 @@ func (m *Migration) requireEmpty(ctx context.Context, c *client.Client, staging 
 		return err
 	}
 	return dfs.Errorf(dfs.NotEmpty, "migrate", m.URI, "it contains %q: choose an empty directory or prefix", found[0])
-}
-
-// copy runs a job that makes the new store match the old one. The job keeps running if ctx is
-// canceled, and a later job skips the files that were already copied.
-func (m *Migration) copy(ctx context.Context, c *client.Client, staging dfs.Path, verify bool) error {
-	j, err := For(c).SubmitJob(ctx, &pb.JobSpec{
-		Kind: job.Copy, Paths: []string{string(m.Path)}, Target: string(staging),
-		Delete: true, Verify: verify, SkipUnmappable: m.SkipUnmappable,
-	})
-	if err != nil {
-		return err
-	}
-	return m.WaitForJob(ctx, j.Id)
-}
-
-// changeMountWhenDrained retries ChangeMount for up to drainTimeout while the master returns
-// Conflict, which it does while files of the mount are locked or waiting to be persisted.
-func changeMountWhenDrained(
-	ctx context.Context, h host.Host, c *client.Client, path dfs.Path, readOnly bool, swap dfs.Path,
-) error {
-	for deadline := h.Now().Add(drainTimeout); ; {
-		err := For(c).ChangeMount(ctx, path, readOnly, swap)
-		if !dfs.IsKind(err, dfs.Conflict) || h.Now().After(deadline) {
-			return err
-		}
-		if err := h.Sleep(ctx, drainPollInterval); err != nil {
-			return err
-		}
-	}
 }
 
 // syncIntervalAfter returns the sync interval for the store that replaces old. A commit needs no

@@ -82,22 +82,3 @@ func (c *Client) Shares(ctx context.Context) ([]Share, error) {
 	}
 	return shares, nil
 }
-
-// shares copies the cache shares.
-func (m *mirror) shares(ctx context.Context) error {
-	shares, err := For(m.c).Shares(ctx)
-	if err != nil {
-		return err
-	}
-
-	for _, s := range shares {
-		p := dfs.Path(s.Path)
-		if p == "" || !m.from.Contains(p) {
-			continue
-		}
-		if err := For(m.c).CopyShare(ctx, p, m.to+p[len(m.from):], s.GuaranteedPercent, s.MaxPercent); err != nil {
-			return err
-		}
-	}
-	return nil
-}

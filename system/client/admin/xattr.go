@@ -13,6 +13,11 @@ func (c *Client) SetXattrOf(ctx context.Context, s *dfs.FileStatus, name string,
 	return c.changeXattr(ctx, s, &pb.SetXattr{Name: name, Value: value})
 }
 
+// RemoveXattrOf is like SetXattrOf, but removes the attribute.
+func (c *Client) RemoveXattrOf(ctx context.Context, s *dfs.FileStatus, name string) error {
+	return c.changeXattr(ctx, s, &pb.SetXattr{Name: name, Remove: true})
+}
+
 func (c *Client) changeXattr(ctx context.Context, s *dfs.FileStatus, op *pb.SetXattr) error {
 	op.Path, op.IfInode = string(s.Path), uint64(s.ID)
 	_, err := c.view.Mutate(ctx, "set xattr of", op.Path,

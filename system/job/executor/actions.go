@@ -27,7 +27,7 @@ type action func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, e
 var actions = map[string]action{
 	job.Load: onContent(load), job.Replicate: onContent(replicate), job.Free: onContent(free),
 	job.Persist: persist, job.Copy: copyOne, job.Move: moveOne, job.Repair: repair, job.Enforce: enforce,
-	job.Evacuate: evacuate, job.Consistency: check, job.Remove: removeFile,
+	job.Evacuate: evacuate, job.Consistency: check, job.Remove: removeFile, job.Migrate: migrateOne,
 }
 
 // onContent wraps an action so that, for an archived file, it applies to the archived content

@@ -52,6 +52,7 @@ type attempt struct {
 	wrong     int64    // files that a check counted as done, but found to differ
 	inService int32    // cached result of inServiceWorkers
 	counted   time.Time
+	cacheRoom *int64            // for a migration, the bytes that it may still cache in advance; nil if not yet known
 	pending   []*dfs.FileStatus // files that await persistence
 
 	counterparts map[counterpartKey]*sharedCounterpart
@@ -59,7 +60,7 @@ type attempt struct {
 
 // report returns a report with only the identifying fields set.
 func (t *attempt) report() *proto.ReportTaskRequest {
-	return &proto.ReportTaskRequest{Executor: t.executor, Job: t.task.Job, Task: t.task.Id}
+	return &proto.ReportTaskRequest{Executor: t.executor, Job: t.task.Job, Task: t.task.Id, Pass: t.job.GetPass()}
 }
 
 // progress returns a progress report, which also renews the task's lease. The report omits failed
@@ -86,7 +87,7 @@ func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
 	case proto.JobAction_JOB_WORK:
 		err = t.work(ctx)
 	case proto.JobAction_JOB_FINISH:
-		err = t.removeEmpty(ctx, dfs.Path(t.job.Roots[0].Path))
+		err = t.finish(ctx)
 	case proto.JobAction_JOB_PRUNE:
 		err = t.prune(ctx)
 	default:
@@ -106,6 +107,14 @@ func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
 	r.Retry = t.retry
 	r.ErrorKind = uint32(t.failure)
 	return r
+}
+
+// finish takes the step that follows the job's last file.
+func (t *attempt) finish(ctx context.Context) error {
+	if t.job.Spec.Kind == job.Migrate {
+		return t.finishPass(ctx)
+	}
+	return t.removeEmpty(ctx, dfs.Path(t.job.Roots[0].Path))
 }
 
 // work applies the job's action to every file of the task. It returns only errors that concern the
@@ -177,6 +186,9 @@ func (t *attempt) concurrency() int {
 
 // statOptions returns the options for reading the status of the task's files.
 func (t *attempt) statOptions() []client.StatOption {
+	if pass := t.job.Pass; pass == passCatchUp || pass == passCache { // The listing has done any sync.
+		return []client.StatOption{noSync(), client.WithLocations()}
+	}
 	if kind := t.job.Spec.Kind; kind == job.Consistency || kind == job.Remove || needsOnlyKnownFiles(kind) {
 		return []client.StatOption{noSync()} // See syncsWhileListing.
 	}

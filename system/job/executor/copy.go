@@ -25,27 +25,31 @@ func copyOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 }
 
 // copyVerified copies the file at name, whose content is s. With Verify set it compares checksums:
-// an existing copy that differs is replaced, and a new copy that differs is an error.
+// an existing copy that differs is replaced, and a new copy that differs is an error. A migration
+// compares the existing copies only in its first pass.
 func (t *attempt) copyVerified(ctx context.Context, name dfs.Path, s *dfs.FileStatus) (outcome, error) {
-	target := job.TargetOf(t.job.Spec, name)
 	done, err := t.copyChanged(ctx, name, s, false)
-	if err != nil || !t.job.Spec.Verify || s.IsDir() || s.Symlink() != "" || (t.job.Spec.DryRun && !done.unchanged) {
+	if err != nil || !done.unchanged || !t.job.Spec.Verify || t.job.Pass != passCopy || s.Symlink() != "" {
 		return done, err
 	}
 
-	same, err := t.sameBytes(ctx, s, target)
-	if err == nil && !same && done.unchanged {
-		done, err = t.copyChanged(ctx, name, s, true)
-		if err == nil && !t.job.Spec.DryRun {
-			same, err = t.sameBytes(ctx, s, target)
-		}
+	if same, err := t.sameBytes(ctx, s, job.TargetOf(t.job.Spec, name)); same || err != nil {
+		return done, err
+	}
+	return t.copyChanged(ctx, name, s, true)
+}
+
+// verifyNew returns Corrupted if the job has Verify set, and the new copy made differs from s.
+func (t *attempt) verifyNew(ctx context.Context, s, made *dfs.FileStatus) error {
+	if !t.job.Spec.Verify {
+		return nil
 	}
 
-	if err == nil && !same && !t.job.Spec.DryRun {
-		err = dfs.Errorf(dfs.Corrupted, "verify", string(name),
-			"the new copy %s has different content: check the target's under store", target)
+	if same, err := t.sameBytes(ctx, s, made.Path); same || err != nil {
+		return err
 	}
-	return done, err
+	return dfs.Errorf(dfs.Corrupted, "verify", string(s.Path),
+		"the new copy %s has different content: check the target's under store", made.Path)
 }
 
 // copyChanged copies s unless the target is already a copy of it, or always if force is set. It
@@ -404,7 +408,17 @@ func (t *attempt) fillCopy(
 		return outcome{bytes: n}, err
 	}
 
+	// The copy has the time of its source only in the namespace so far.
+	if t.job.Spec.Kind == job.Migrate && made.ObjectStore == "" {
+		if err := t.setAttr(ctx, made, client.Attributes{ModTime: &s.ModTime}); err != nil {
+			return outcome{bytes: n}, err
+		}
+	}
+
 	if err := t.copyAttributes(ctx, s, made); err != nil {
+		return outcome{bytes: n}, err
+	}
+	if err := t.verifyNew(ctx, s, made); err != nil {
 		return outcome{bytes: n}, err
 	}
 

@@ -222,10 +222,11 @@ func (t *attempt) updateCopy(ctx context.Context, s, have *dfs.FileStatus) error
 
 	// Below the target that the job names, a user may have renamed another user's private
 	// directory to this name, or to that of its source. It must not change hands.
+	identical := t.job.Spec.Delete || t.job.Spec.Kind == job.Migrate
 	named := have.Path == dfs.MustPath(t.job.Spec.Target)
-	mayGive := have.Owner == s.Owner || isPublic(have) || (named && t.job.Spec.Delete)
+	mayGive := have.Owner == s.Owner || isPublic(have) || (named && identical)
 	switch {
-	case (mayGive && t.job.Spec.Delete) || t.protectsNothing(ctx, have):
+	case (mayGive && identical) || t.protectsNothing(ctx, have):
 		return t.copyAttributes(ctx, s, have)
 	case mayGive:
 		if err := t.giveDirectory(ctx, s, have); err != nil {

@@ -67,6 +67,7 @@ type Executor struct {
 }
 
 const (
+	defaultTasks       = 4
 	pauseAfterError    = time.Second
 	finalReportTimeout = 2 * time.Second
 )
@@ -75,7 +76,7 @@ const (
 func Start(c Config) *Executor {
 	c.Client = hostclient.NoFollow(c.Client) // A link must not lead a task out of its tree.
 	if c.Tasks == 0 {
-		c.Tasks = 4
+		c.Tasks = defaultTasks
 	}
 	if c.Files == 0 {
 		c.Files = 16

@@ -88,7 +88,7 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 // listed. A policy run has synced the whole tree beforehand.
 func (t *attempt) syncsWhileListing() bool {
 	spec := t.job.Spec
-	if needsOnlyKnownFiles(spec.Kind) {
+	if needsOnlyKnownFiles(spec.Kind) || t.job.Pass == passCache {
 		return false
 	}
 	return spec.Kind != job.Consistency && spec.Kind != job.Enforce && (spec.Kind != job.Remove || spec.Force)
@@ -135,7 +135,7 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 		met = true
 
 		switch {
-		case kind.HasTarget && (s.IsDir() || named):
+		case kind.HasTarget && t.job.Pass != passCache && (s.IsDir() || named):
 			if err := t.syncTarget(ctx, s); err != nil {
 				return err
 			}

@@ -1,19 +1,18 @@
 package executor_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -43,7 +42,7 @@ func attached(t *testing.T, c *client.Client, root dfs.Path) string {
 }
 
 // TestMigrationKeepsAttachments checks that a migration keeps all that is attached to a path, also
-// if that changes after the file was copied, and that it refuses at once what it cannot keep.
+// if that changes after the file was copied, and that it refuses what it cannot keep.
 func TestMigrationKeepsAttachments(t *testing.T) {
 	testenv.Virtual(t, testMigrationKeepsAttachments)
 }
@@ -69,47 +68,46 @@ func testMigrationKeepsAttachments(t *testing.T) {
 		admin.For(c).SetQuota(ctx, "/m", new(int64(100)), nil),
 		admin.For(c).SetQuota(ctx, "/m/team", nil, new(int64(1<<20))))
 
-	jobs, want := 0, ""
-	m := admin.Migration{Path: "/m", URI: "file://" + t.TempDir(), Warnf: t.Logf}
-	m.WaitForJob = func(ctx context.Context, id uint64) error {
-		for {
-			j, err := admin.For(c).Job(ctx, id)
-			must(err)
-			if j.State == proto.JobState_JOB_DONE {
-				break
-			} else if j.Finished != 0 {
-				return fmt.Errorf("%s: %q", j.Reason, j.Problems)
-			}
-			must(host.NewReal().Sleep(ctx, 10*time.Millisecond))
+	target := t.TempDir()
+	m := admin.Migration{Path: "/m", URI: "file://" + target}
+	migrate := func() error {
+		spec := &proto.JobSpec{}
+		err := m.Prepare(ctx, c, spec)
+		if err == nil {
+			_, err = admin.For(c).RunJob(ctx, spec)
 		}
-
-		jobs++
-		if jobs == 1 {
-			must(c.RemoveXattr(ctx, "/m/late", "user.dropped"),
-				c.SetXattr(ctx, "/m/late", dfs.ACLXattr,
-					[]byte("user::rw-,user:ann:r--,group::---,mask::r--,other::---"),
-					client.XattrAny))
-			want = attached(t, c, "/m")
-		}
-		return nil
+		return err
 	}
 
-	must(fuseclient.For(c).Special(ctx, "/m/fifo", "fifo"))
-	if err := m.Run(ctx, host.NewReal(), c); !dfs.IsKind(err, dfs.UnsupportedFeature) || jobs > 0 {
-		t.Fatalf("with a FIFO: %v after %d jobs", err, jobs)
-	}
-
-	must(c.Remove(ctx, "/m/fifo", client.RemoveOptions{}))
 	mount(t, c, "/m/inner")
-	if err := m.Run(ctx, host.NewReal(), c); !dfs.IsKind(err, dfs.NotEmpty) || jobs > 0 {
-		t.Fatalf("with another mount: %v after %d jobs", err, jobs)
+	if err := migrate(); !dfs.IsKind(err, dfs.NotEmpty) {
+		t.Fatalf("with another mount: %v", err)
 	}
 
-	must(admin.For(c).Unmount(ctx, "/m/inner"))
-	must(m.Run(ctx, host.NewReal(), c))
+	// This job fails, but copies all other files.
+	must(admin.For(c).Unmount(ctx, "/m/inner"), fuseclient.For(c).Special(ctx, "/m/fifo", "fifo"))
+	if err := migrate(); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+		t.Fatalf("with a FIFO: %v", err)
+	}
+
+	must(c.Remove(ctx, "/m/fifo", client.RemoveOptions{}),
+		c.RemoveXattr(ctx, "/m/late", "user.dropped"),
+		c.SetXattr(ctx, "/m/late", dfs.ACLXattr, []byte("user::rw-,user:ann:r--,group::---,mask::r--,other::---"),
+			client.XattrAny))
+	want := attached(t, c, "/m")
+
+	must(migrate())
+	for _, name := range []string{"late", "team", "team/pinned"} {
+		stored, err := os.Stat(filepath.Join(target, name))
+		if s := stat(t, c, "/m.migration/"+dfs.Path(name)); err != nil || !stored.ModTime().Equal(s.ModTime) {
+			t.Errorf("in the new store, %s is %+v, %v; want the time %v", name, stored, err, s.ModTime)
+		}
+	}
+
 	if got := attached(t, c, "/m"); got != want {
 		t.Errorf("after the migration:\n%s\nbefore:\n%s", got, want)
 	}
+
 	must(c.SetAttr(ctx, "/m/sealed", client.Attributes{Mode: new(uint32(0o755))})) // For the cleanup.
 	must(admin.For(c).ChangeMount(ctx, "/m.migration", false, ""))
 	must(c.SetAttr(ctx, "/m.migration/sealed", client.Attributes{Mode: new(uint32(0o755))}))

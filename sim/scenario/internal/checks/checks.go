@@ -282,7 +282,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32,
 // leaveCachedBlocks lists the operations after which blocks of a removed file may stay cached until
 // they are evicted.
 var leaveCachedBlocks = []string{
-	"overwrite", "contended-rename", "mount", "job", "mirror", "external-create", "external-symlink",
+	"overwrite", "contended-rename", "mount", "job", "mirror", "migrate", "external-create", "external-symlink",
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
 	"compaction", "broadcast",
 	"tenants", "symlinks", "snapshot",

@@ -50,6 +50,7 @@ var ByName = map[string]Operation{
 	"load-metadata":      loadMetadata,
 	"locate":             locate,
 	"lock":               lock,
+	"migrate":            migrate,
 	"mirror":             mirror,
 	"mkdir":              mkdir,
 	"mount":              mount,

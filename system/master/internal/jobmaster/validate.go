@@ -144,6 +144,12 @@ func (v *Validator) checkResolved(
 		return roots, v.checkRemove(op, dfs.Path(roots[0].Path), owner)
 	}
 
+	if spec.Kind == job.Migrate {
+		if err := v.checkMigration(op, spec, owner); err != nil {
+			return nil, err
+		}
+	}
+
 	roots = job.Distinct(roots)
 	if spec.Target == "" {
 		return roots, nil
@@ -175,7 +181,7 @@ func (v *Validator) checkRemove(op string, p dfs.Path, owner *proto.Identity) er
 			"it is the root, or is or contains a mount point: run 'forebay fs unmount' first")
 	}
 	if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
-		return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", mount.Path)
+		return mount.ErrReadOnly(op, p)
 	}
 
 	_, err := v.Evaluator.CheckRemove(*v.RequestFor(owner), p, &proto.Remove{Recursive: true})
@@ -267,7 +273,8 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 		return job.ErrSourceInTarget(op, source, target)
 	}
 
-	if spec.Kind != job.Copy && !spec.DryRun {
+	removesSource := spec.Kind != job.Copy && spec.Kind != job.Migrate
+	if removesSource && !spec.DryRun {
 		if m, _ := mounts.Resolve(source); m != nil && m.ReadOnly {
 			return dfs.Errorf(dfs.ReadOnly, op, string(source),
 				"the mount at %s is read-only, so files cannot be moved out of it: copy them instead", m.Path)
@@ -284,7 +291,7 @@ func (v *Validator) checkTarget(ctx context.Context, op string, spec *proto.JobS
 	}
 
 	if from, to := understore.Overlap(mounts, source, target,
-		understore.AddressWithoutEndpoint); spec.Kind != job.Copy && from != "" {
+		understore.AddressWithoutEndpoint); removesSource && from != "" {
 		return dfs.Errorf(dfs.InvalidArgument, op, spec.Target,
 			"the buckets of %s and %s have the same name; if the two endpoints lead to one bucket, "+
 				"a move would lose its files: copy them, verify the copies, and then remove the source", from, to)

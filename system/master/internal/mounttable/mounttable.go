@@ -30,6 +30,33 @@ type Mount struct {
 	// Unverified is set from a restore or recovery until all that the namespace knew about the
 	// store has been compared with it.
 	Unverified bool `json:",omitempty"`
+	// Frozen is set while a migration copies the last changes. The mount is then ReadOnly, and even
+	// the attributes that only the namespace keeps cannot be changed.
+	Frozen Freeze `json:",omitzero"`
+}
+
+// Freeze records why a mount is frozen. The zero value means that it is not.
+type Freeze struct {
+	Job         uint64 // the ID of the migrate job
+	WasReadOnly bool
+}
+
+// Thawed returns the mount as it was before it was frozen.
+func (m *Mount) Thawed() *Mount {
+	thawed := *m
+	thawed.ReadOnly = m.Frozen.WasReadOnly
+	thawed.Frozen = Freeze{}
+	return &thawed
+}
+
+// ErrReadOnly returns the error for a change of p, which is in this read-only mount.
+func (m *Mount) ErrReadOnly(op string, p dfs.Path) error {
+	if m.Frozen.Job != 0 {
+		return dfs.Errorf(dfs.ReadOnly, op, string(p),
+			"the mount at %s is read-only until job %d has switched it to another store: try again then",
+			m.Path, m.Frozen.Job)
+	}
+	return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", m.Path)
 }
 
 // unverifiedInterval replaces the sync interval "never" in an unverified mount. Its length hardly
@@ -85,6 +112,8 @@ type Table struct {
 	byPath map[dfs.Path]*Mount
 	byID   map[dfs.MountID]*Mount
 	all    []*Mount // sorted by path
+
+	hasReadOnly bool
 }
 
 // New returns a table of mounts, whose paths and IDs must be distinct.
@@ -92,6 +121,7 @@ func New(mounts []*Mount) *Table {
 	t := &Table{byPath: map[dfs.Path]*Mount{}, byID: map[dfs.MountID]*Mount{}}
 	for _, m := range mounts {
 		t.byPath[m.Path], t.byID[m.ID] = m, m
+		t.hasReadOnly = t.hasReadOnly || m.ReadOnly
 	}
 	t.all = append(t.all, mounts...)
 	sort.Slice(t.all, func(i, j int) bool { return t.all[i].Path < t.all[j].Path })
@@ -100,6 +130,9 @@ func New(mounts []*Mount) *Table {
 
 // All returns the mounts sorted by path. The caller must not modify the slice.
 func (t *Table) All() []*Mount { return t.all }
+
+// HasReadOnly reports whether any mount is read-only.
+func (t *Table) HasReadOnly() bool { return t.hasReadOnly }
 
 // ByID returns the mount with the given ID, or nil.
 func (t *Table) ByID(id dfs.MountID) *Mount { return t.byID[id] }

@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -20,7 +21,7 @@ func (e *Evaluator) SetAttribute(
 ) (Outcome, error) {
 	const what = "set attribute"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
-		if err := checkChange(&r, n, op, p); err != nil {
+		if err := cmp.Or(checkChange(&r, n, op, p), checkNotFrozen(e.m.Mounts(), what, p)); err != nil {
 			return err
 		}
 
@@ -212,6 +213,9 @@ const (
 func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *proto.SetXattr) (Outcome, error) {
 	const what = "set xattr"
 	return e.change(ctx, r, p, what, func(t *txn, n *inodestore.Inode) error {
+		if err := checkNotFrozen(e.m.Mounts(), what, p); err != nil {
+			return err
+		}
 		if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
 			return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
 		}

@@ -9,7 +9,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
-	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -259,7 +258,7 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile, committed b
 	}
 
 	if err == nil {
-		err = cmp.Or(checkStillWritable(e.m.Mounts(), what, op.Path),
+		err = cmp.Or(e.checkStillWritable(n, open, what, op.Path),
 			checkLength(op.Length, n.BlockSize, what, op.Path),
 			checkContentXattrs(op.Xattrs, what, op.Path))
 	}
@@ -276,17 +275,34 @@ func (e *Evaluator) planComplete(r *Request, op *proto.CompleteFile, committed b
 	return c, e.checkQuota(r, n.Parent, 0, dfs.Quota{Bytes: op.Length - n.Length}, "write", dfs.Path(op.Path))
 }
 
-// checkStillWritable rejects a write if its under-store mount has become read-only since the write
-// began. A mount is made read-only while it is migrated, and the migration would miss a file that
-// was completed then. To avoid a lookup, checkStillWritable trusts the path that the writer sent.
-func checkStillWritable(mounts *mounttable.Table, op, path string) error {
-	p, err := dfs.ParsePath(path)
-	if err != nil {
+// checkStillWritable rejects a write of n if its under-store mount has become read-only since the
+// write began, because a migration would miss the new version. path is the one that the writer
+// knows. If a migration has switched stores since, it leads to the new store, and n is in the old.
+func (e *Evaluator) checkStillWritable(n *inodestore.Inode, open openWrite, op, path string) error {
+	mounts := e.m.Mounts()
+	if !mounts.HasReadOnly() {
 		return nil
 	}
-	if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
-		return dfs.Errorf(dfs.ReadOnly, op, path, "the mount at %s became read-only while the file was being written",
-			mount.Path)
+
+	var paths []dfs.Path
+	if p, err := dfs.ParsePath(path); err == nil {
+		paths = append(paths, p)
+	}
+
+	if open.atomic == nil {
+		now, err := pathOf(e.view, e.view.Record, n)
+		if err == nil {
+			paths = append(paths, now)
+		} else if !dfs.IsKind(err, dfs.NotFound) {
+			return err
+		}
+	}
+
+	for _, p := range paths {
+		if mount, _ := mounts.Resolve(p); mount != nil && mount.ReadOnly {
+			return dfs.Errorf(dfs.ReadOnly, op, path,
+				"the mount at %s became read-only while the file was being written", mount.Path)
+		}
 	}
 	return nil
 }

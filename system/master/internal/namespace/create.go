@@ -184,7 +184,7 @@ func checkWritable(mounts *mounttable.Table, op string, p dfs.Path, w dfs.WriteT
 	}
 
 	if mount.ReadOnly {
-		return dfs.Errorf(dfs.ReadOnly, op, string(p), "the mount at %s is read-only", mount.Path)
+		return mount.ErrReadOnly(op, p)
 	}
 	return checkName(op, p, rel)
 }

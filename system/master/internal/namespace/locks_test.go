@@ -269,14 +269,14 @@ func testLocksBlockMountSwap(t *testing.T) {
 		if _, err := l.lock(holder, op); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := l.e.ChangeMount(background, asRoot, "/b", false, "/a"); !dfs.IsKind(err, dfs.Conflict) {
+		if _, err := l.e.ChangeMount(background, asRoot, "/b", &proto.ChangeMount{Swap: "/a"}); !dfs.IsKind(err, dfs.Conflict) {
 			t.Fatalf("swap with a locked file: %v, want Conflict", err)
 		}
 	}
-	applied(l.e.ChangeMount(background, asRoot, "/b", false, "/c"))
+	applied(l.e.ChangeMount(background, asRoot, "/b", &proto.ChangeMount{Swap: "/c"}))
 
 	if _, err := l.lock(holder, &proto.LockFile{}); err != nil {
 		t.Fatal(err)
 	}
-	applied(l.e.ChangeMount(background, asRoot, "/b", false, "/a"))
+	applied(l.e.ChangeMount(background, asRoot, "/b", &proto.ChangeMount{Swap: "/a"}))
 }

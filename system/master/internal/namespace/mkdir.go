@@ -85,7 +85,7 @@ func existing(n *inodestore.Inode, recursive bool, p dfs.Path) error {
 func checkDirectory(mounts *mounttable.Table, p dfs.Path) error {
 	mount, rel := mounts.Resolve(p)
 	if mount != nil && mount.ReadOnly {
-		return dfs.Errorf(dfs.ReadOnly, "mkdir", string(p), "the mount at %s is read-only", mount.Path)
+		return mount.ErrReadOnly("mkdir", p)
 	}
 	return checkName("mkdir", p, rel)
 }

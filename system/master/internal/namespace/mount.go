@@ -139,13 +139,16 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 	return out, err
 }
 
-// ChangeMount makes the under-store mount at p read-only or writable. If swap is not empty, the
-// mounts at p and swap also exchange their paths. Inodes keep their IDs, so open readers continue
-// in their original store. Neither mount may have another below it, or a locked file.
-func (e *Evaluator) ChangeMount(
-	ctx context.Context, r Request, p dfs.Path, readOnly bool, swap dfs.Path,
-) (Outcome, error) {
+// ChangeMount makes the under-store mount at p read-only or writable. If op.Swap is not empty, the
+// mounts at p and op.Swap also exchange their paths. Inodes keep their IDs, so open readers
+// continue in their original store. Neither mount may have another below it, or a locked file.
+//
+// With op.Migration and without op.Swap, it freezes the mount. With both, it returns
+// InvalidArgument unless that job has kept the mount at op.Swap frozen, and that mount stays
+// read-only.
+func (e *Evaluator) ChangeMount(ctx context.Context, r Request, p dfs.Path, op *proto.ChangeMount) (Outcome, error) {
 	const what = "change mount"
+	swap := dfs.Path(op.Swap)
 	paths := []dfs.Path{p}
 	if swap != "" {
 		paths = append(paths, swap)
@@ -158,26 +161,35 @@ func (e *Evaluator) ChangeMount(
 			return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change a mount")
 		}
 
-		m := e.m.Mounts().At(p)
-		if m == nil {
-			return dfs.Errorf(dfs.NotFound, what, string(p), "it is not a mount point: see 'forebay fs mounts'")
+		changed, err := e.latestMount(what, p)
+		if err != nil {
+			return err
 		}
-		if !readOnly && m.Options[ufs.OptionCommit] != "" {
+
+		if op.Migration != 0 && swap == "" {
+			return t.freeze(changed, op.Migration)
+		}
+		if !op.ReadOnly && changed.Options[ufs.OptionCommit] != "" {
 			return ufs.ErrImmutable(what, string(p))
 		}
 
-		changed := *m
-		changed.ReadOnly = readOnly
+		changed.ReadOnly = op.ReadOnly
+		changed.Frozen = mounttable.Freeze{}
 
 		if swap != "" && swap != p {
-			other := e.m.Mounts().At(swap)
-			if other == nil {
-				return dfs.Errorf(dfs.NotFound, what, string(swap), "it is not a mount point: see 'forebay fs mounts'")
+			moved, err := e.latestMount(what, swap)
+			if err != nil {
+				return err
+			}
+			if moved.Frozen.Job != op.Migration {
+				return dfs.Errorf(dfs.InvalidArgument, what, string(swap),
+					"it was made writable during its migration, or belongs to another one: migrate it again")
 			}
 			if err := t.swapMountPoints(&r, p, swap, what); err != nil {
 				return err
 			}
-			moved := *other
+
+			moved.Frozen = mounttable.Freeze{}
 			changed.Path, moved.Path = moved.Path, changed.Path
 			t.putRecord(inodestore.TableMount, idKey(uint64(moved.ID)), moved.Encode())
 		}
@@ -186,6 +198,67 @@ func (e *Evaluator) ChangeMount(
 		return nil
 	})
 	return out, err
+}
+
+// latestMount returns a copy of the mount at p, with the changes that are proposed but not yet
+// applied. The caller holds e.mu.
+func (e *Evaluator) latestMount(op string, p dfs.Path) (*mounttable.Mount, error) {
+	if applied := e.m.Mounts().At(p); applied != nil {
+		record, err := e.view.Record(inodestore.TableMount, idKey(uint64(applied.ID)))
+		if err != nil {
+			return nil, err
+		}
+
+		if record != nil {
+			if m, err := mounttable.Decode(record); err != nil || m.Path == p {
+				return m, err
+			}
+		}
+	}
+	return nil, dfs.Errorf(dfs.NotFound, op, string(p), "it is not a mount point: see 'forebay fs mounts'")
+}
+
+// freeze makes m read-only for a migrate job. It first makes the checks of the later swap, so that
+// applications are not stopped in vain.
+func (t *txn) freeze(m *mounttable.Mount, job uint64) error {
+	if err := t.checkSwappable("migrate", m.Path, m.ID); err != nil {
+		return err
+	}
+
+	if m.Frozen.Job == 0 {
+		m.Frozen.WasReadOnly = m.ReadOnly
+	}
+	m.Frozen.Job = job
+	m.ReadOnly = true
+	t.putRecord(inodestore.TableMount, idKey(uint64(m.ID)), m.Encode())
+	return nil
+}
+
+// checkNotFrozen refuses a change to the attributes of p that a migration would miss.
+func checkNotFrozen(mounts *mounttable.Table, op string, p dfs.Path) error {
+	if !mounts.HasReadOnly() {
+		return nil
+	}
+	if m, _ := mounts.Resolve(p); m != nil && m.Frozen.Job != 0 {
+		return m.ErrReadOnly(op, p)
+	}
+	return nil
+}
+
+// checkSwappable returns an error unless the mount with the given ID, at p, can get another path.
+func (t *txn) checkSwappable(op string, p dfs.Path, id dfs.MountID) error {
+	if p.IsRoot() {
+		return dfs.Errorf(dfs.InvalidArgument, op, "/", "the root mount cannot be swapped")
+	}
+	if below := t.e.m.Mounts().Below(p); len(below) > 0 {
+		return dfs.Errorf(dfs.NotEmpty, op, string(p), "the mount at %s is below it: unmount that first", below[0].Path)
+	}
+	if err := t.e.snapshots.CheckMovable(op, p); err != nil {
+		return err
+	}
+
+	// A lock belongs to an inode, so it would not cover the file that takes over the path.
+	return t.e.locks.checkUnlocked(op, p, id)
 }
 
 // UpdateMount replaces the mount old with updated, which has the same ID and path. It returns
@@ -212,20 +285,8 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 // swapMountPoints exchanges two mount points. It deletes both inodes before it writes either,
 // because they take each other's keys.
 func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
-	if err := t.e.snapshots.CheckMovable(what, a, b); err != nil {
-		return err
-	}
-
 	var points [2]inodestore.Inode
 	for i, p := range []dfs.Path{a, b} {
-		if p.IsRoot() {
-			return dfs.Errorf(dfs.InvalidArgument, what, "/", "the root mount cannot be swapped")
-		}
-		if below := t.e.m.Mounts().Below(p); len(below) > 0 {
-			return dfs.Errorf(dfs.NotEmpty, what, string(p), "the mount at %s is below it: unmount that first",
-				below[0].Path)
-		}
-
 		f, err := lookup(t.e.view, r, p)
 		if err == nil {
 			err = f.mustExist(what, p)
@@ -234,8 +295,7 @@ func (t *txn) swapMountPoints(r *Request, a, b dfs.Path, what string) error {
 			return dfs.Wrap(err, what, string(p))
 		}
 
-		// A lock belongs to an inode, so it would not cover the file that takes over the path.
-		if err := t.e.locks.checkUnlocked(what, p, f.inode.MountID); err != nil {
+		if err := t.checkSwappable(what, p, f.inode.MountID); err != nil {
 			return err
 		}
 		points[i] = *f.inode

@@ -95,7 +95,7 @@ func (e *Evaluator) planRemove(r *Request, p dfs.Path, op *proto.Remove) (*inode
 		return nil, dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"it is or contains a mount point: run 'forebay fs unmount' first")
 	case mount != nil && mount.ReadOnly && !op.CacheOnly:
-		return nil, dfs.Errorf(dfs.ReadOnly, what, string(p), "the mount at %s is read-only", mount.Path)
+		return nil, mount.ErrReadOnly(what, p)
 	case mount != nil && op.CacheOnly && !r.super() &&
 		(e.limitedBy(f.parent.ID) != 0 || (f.inode.IsDir() && e.limitedBy(f.inode.ID) != 0)):
 		return nil, dfs.Errorf(dfs.PermissionDenied, what, string(p),

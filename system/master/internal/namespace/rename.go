@@ -335,7 +335,7 @@ func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
 	}
 
 	if a != nil && a.ReadOnly {
-		return dfs.Errorf(dfs.ReadOnly, what, string(from), "the mount at %s is read-only", a.Path)
+		return a.ErrReadOnly(what, from)
 	}
 	return checkName(what, to, rel)
 }

@@ -435,7 +435,8 @@ func (s *script) unmount(p dfs.Path, _ []string, _ map[string]string) (string, e
 }
 
 func (s *script) changeMount(p dfs.Path, args []string, opts map[string]string) (string, error) {
-	_, err := s.wait(s.e.ChangeMount(s.ctx(), s.request(), p, flag(args, "ro"), dfs.Path(opts["swap"])))
+	op := &proto.ChangeMount{ReadOnly: flag(args, "ro"), Swap: opts["swap"]}
+	_, err := s.wait(s.e.ChangeMount(s.ctx(), s.request(), p, op))
 	return "", err
 }
 

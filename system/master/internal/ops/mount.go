@@ -223,6 +223,7 @@ func updateMount(
 	}
 	if u.ReadOnly != nil {
 		m.ReadOnly = *u.ReadOnly
+		m.Frozen = mounttable.Freeze{} // A migration that has frozen the mount then fails.
 	}
 	if u.Shared != nil {
 		m.Shared = *u.Shared
@@ -352,6 +353,11 @@ func unmountLocked(
 func changeMount(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.ChangeMount,
 ) (*proto.Result, error) {
+	if op.Update != nil || op.Migration == 0 { // Workers only take the steps of a migration.
+		if err := r.Principal().Require(security.Admin|security.Gateway, "change mount"); err != nil {
+			return nil, err
+		}
+	}
 	if op.Update != nil {
 		return updateMount(ctx, c, r, p, op.Update)
 	}
@@ -366,7 +372,9 @@ func changeMount(
 					c.Stores.Syncer.MarkMoved(p)
 				}
 			}
-			return c.reply(ctx, string(p))(c.Evaluator.ChangeMount(ctx, r, p, op.ReadOnly, swap))
+
+			clean := &proto.ChangeMount{ReadOnly: op.ReadOnly, Swap: string(swap), Migration: op.Migration}
+			return c.reply(ctx, string(p))(c.Evaluator.ChangeMount(ctx, r, p, clean))
 		}, paths...)
 	}
 

@@ -179,6 +179,10 @@ func setTags(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *
 			return nil, err
 		}
 
+		if m, _ := c.State.Mounts().Resolve(p); m != nil && m.Frozen.Job != 0 {
+			return nil, m.ErrReadOnly("set tags", p)
+		}
+
 		properties, inObjectStore := knownProperties(c, p, n)
 		if inObjectStore && n.Persist == dfs.Persisted {
 			err = setTagsInStore(ctx, c, p, op.Tags)

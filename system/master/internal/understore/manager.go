@@ -76,13 +76,16 @@ func ListMounts(table *mounttable.Table, req *namespace.Request, secrets bool) [
 		if !secrets && !mount.Shared && req != nil && !req.Identity.Superuser(req.Superuser) {
 			continue
 		}
+
 		options := mount.Redacted()
 		if secrets {
 			options = mount.Options
 		}
+
 		out = append(out,
 			&proto.Mount{Id: uint64(mount.ID), Path: string(mount.Path), Uri: mount.URI, ReadOnly: mount.ReadOnly,
-				Shared: mount.Shared, Options: options, SyncInterval: int64(mount.SyncInterval)})
+				Shared: mount.Shared, Options: options, SyncInterval: int64(mount.SyncInterval),
+				FrozenBy: mount.Frozen.Job})
 	}
 	return out
 }

@@ -10,11 +10,9 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -175,67 +173,14 @@ func mountsCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
 					if commit := m.Options[ufs.OptionCommit]; commit != "" {
 						m.URI += " (commit " + commit + ")"
 					}
-					row(m.Path, m.URI, m.ID, m.ReadOnly, m.Shared, m.SyncInterval)
+
+					readOnly := fmt.Sprint(m.ReadOnly)
+					if m.FrozenBy != 0 {
+						readOnly += fmt.Sprintf(" (during job %d)", m.FrozenBy)
+					}
+					row(m.Path, m.URI, m.ID, readOnly, m.Shared, m.SyncInterval)
 				}
 			})
 		}),
 	}
-}
-
-func migrateCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
-	var options []string
-	var readOnly bool
-	m := admin.Migration{Warnf: func(format string, args ...any) { fmt.Fprintf(con.Err, format+"\n", args...) }}
-
-	cmd := &cobra.Command{
-		Use: "migrate PATH URI", Short: "Move a mount to another under store while it is in use",
-		Args: cobra.ExactArgs(2),
-		Long: `Move the data of the under store that is mounted at PATH to another under store, for example from
-NFS to S3, while applications keep reading it.
-
-All files are copied to URI, which must be empty. PATH then becomes read-only while a second pass
-copies what has changed, and finally the new store replaces the old one atomically. Paths do not
-change, and open files stay open.
-
-The old store is left untouched and mounted read-only at PATH.migration. Unmount it once none
-of its files are open. If the command is interrupted, run it again to resume.`,
-		Example: `  forebay fs migrate /data s3://bucket/data -O @s3.keys
-  forebay fs unmount /data.migration`,
-	}
-
-	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
-	cmd.Flags().BoolVar(&m.Verify, "verify", false, "compare checksums in both stores before switching")
-	cmd.Flags().BoolVar(&m.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
-	cmd.Flags().BoolVar(&readOnly, "read-only", false,
-		"make the mount read-only afterwards (default: keep the current setting)")
-
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
-		m.Path, err = dfs.ParsePath(args[0])
-		if err != nil {
-			return err
-		}
-
-		if err := cmdline.CheckStoreURI(args[1]); err != nil {
-			return err
-		}
-		m.Options, err = cmdline.StoreOptions(m.Path, options)
-		if err != nil {
-			return err
-		}
-
-		if cmd.Flags().Changed("read-only") {
-			m.ReadOnly = &readOnly
-		}
-
-		m.URI = args[1]
-		m.WaitForJob = func(ctx context.Context, id uint64) error { return jobcmd.Watch(ctx, con, h, c, id) }
-		if err := m.Run(ctx, h, c); err != nil {
-			return err
-		}
-
-		con.Printf("%s is now stored in %s. The old store is at %s until you unmount it.\n",
-			m.Path, m.URI, m.Path+admin.MigrationSuffix)
-		return nil
-	})
-	return cmd
 }

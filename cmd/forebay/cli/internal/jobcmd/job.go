@@ -302,6 +302,10 @@ func (w *watcher) drawBar(j *pb.Job) {
 // BarText returns the label of a job's progress bar.
 func BarText(j *pb.Job) string {
 	text := fmt.Sprintf("%s %s", j.Spec.Kind, console.BytesText(j.Counts.Bytes, true))
+	if pass := admin.MigrationPass(j); pass != "" {
+		text += ", " + pass + " pass"
+	}
+
 	if j.State != pb.JobState_JOB_RUNNING {
 		text += " (" + admin.JobState(j) + ")"
 	} else if n := j.Counts.Retries; n > 0 {
@@ -336,6 +340,9 @@ func PrintJob(con *console.Console, h host.Host, j *pb.Job) error {
 	}
 
 	con.Printf("\n  %s", admin.JobState(j))
+	if pass := admin.MigrationPass(j); pass != "" && j.State != pb.JobState_JOB_DONE {
+		con.Printf(" in the %s pass", pass)
+	}
 	if j.Reason != "" {
 		con.Printf(": %s", console.Escape(j.Reason))
 	}

@@ -39,12 +39,17 @@ job's ID and returns; see 'forebay job'.`
 
 // NewVerb adds the shared flags and help to cmd, which submits jobs of the given kind.
 func NewVerb(con *console.Console, h host.Host, cmd *cobra.Command, kind string) *Verb {
-	v := &Verb{Spec: &pb.JobSpec{Kind: kind}, con: con, h: h}
+	v := NewJobVerb(con, h, cmd, kind)
 	cmd.Long += verbHelp
+	cmd.Flags().BoolVarP(&v.Recursive, "recursive", "r", false,
+		"include everything below directories; only cp and rm require it")
+	return v
+}
 
-	f := cmd.Flags()
-	f.BoolVarP(&v.Recursive, "recursive", "r", false, "include everything below directories; only cp and rm require it")
-	f.BoolVar(&v.Background, "background", false, "submit a job, even for a file, and print its ID instead of waiting")
+// NewJobVerb is like NewVerb for a command that always submits a job, and has its own help.
+func NewJobVerb(con *console.Console, h host.Host, cmd *cobra.Command, kind string) *Verb {
+	v := &Verb{Spec: &pb.JobSpec{Kind: kind}, con: con, h: h}
+	cmd.Flags().BoolVar(&v.Background, "background", false, "always submit a job, and print its ID instead of waiting")
 	addSchedulingFlags(cmd, v.Spec)
 	return v
 }
