@@ -3,6 +3,7 @@
 package node
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -76,4 +77,102 @@ func testCheckFindsWrongBytes(t *testing.T) {
 	if got, err := cl.ReadFile(ctx, "/data/d3/f0003"); err != nil || string(got) != string(want) {
 		t.Errorf("%d bytes, %v", len(got), err)
 	}
+}
+
+// TestWhatFindsDamage plants each kind of damage to a cached file, and checks which of scrubbing, a
+// check of the metadata and a check of the data notices it.
+func TestWhatFindsDamage(t *testing.T) {
+	const length = 3 << 20
+	type found struct{ byScrubbing, byCheck, byDataCheck bool }
+
+	// rewrite changes one byte of a file. It keeps the modification time, as cp -p and bit rot do.
+	rewrite := func(t *testing.T, path string, value byte) {
+		before, err := os.Stat(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		content, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		content[2<<20] = value
+		if err := errors.Join(os.WriteFile(path, content, 0), os.Chtimes(path, time.Time{}, before.ModTime())); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for name, test := range map[string]struct {
+		beforeLoad, afterLoad func(t *testing.T, stored, cached string)
+		want                  found
+	}{
+		"none": {},
+		"bit rot in the cache": {
+			afterLoad: func(t *testing.T, _, cached string) { rewrite(t, cached, 1) },
+			want:      found{byScrubbing: true}, // It has dropped the page before the checks run.
+		},
+		"a change in the store": {
+			afterLoad: func(t *testing.T, stored, _ string) {
+				if err := os.WriteFile(stored, []byte("new"), 0); err != nil {
+					t.Fatal(err)
+				}
+			},
+			want: found{byCheck: true, byDataCheck: true},
+		},
+		"a change in the store that keeps size and time": {
+			afterLoad: func(t *testing.T, stored, _ string) { rewrite(t, stored, 1) },
+			want:      found{byDataCheck: true},
+		},
+		"wrong bytes from the store when the file was cached": {
+			beforeLoad: func(t *testing.T, stored, _ string) { rewrite(t, stored, 1) },
+			afterLoad:  func(t *testing.T, stored, _ string) { rewrite(t, stored, 0) },
+			want:       found{byDataCheck: true},
+		},
+	} {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
+			c, cl := start(t, 1, 1)
+			underFiles(t, c, "data", 1, length)
+			stored := filepath.Join(c.Dir, "under", "data", "d0", "f0000")
+			if test.beforeLoad != nil {
+				test.beforeLoad(t, stored, "")
+			}
+
+			await(t, cl, submit(t, cl, &proto.JobSpec{Kind: job.Load, Paths: []string{"/data"}}).Id)
+			awaitCached(t, cl, "/data/d0/f0000", length)
+			if test.afterLoad != nil {
+				test.afterLoad(t, stored, fileOfSize(t, filepath.Join(c.Dir, "w1", "ssd"), length))
+			}
+
+			counters := &c.workers[0].worker.Store().Counters
+			scrubbed := counters.ScrubbedPages.Load()
+			time.Sleep(90 * time.Second)
+			if counters.ScrubbedPages.Load() == scrubbed {
+				t.Fatal("nothing was scrubbed")
+			}
+
+			fails := func(data bool) bool {
+				spec := &proto.JobSpec{Kind: job.Consistency, Paths: []string{"/data"}, Data: data}
+				return await(t, cl, submit(t, cl, spec).Id).State != proto.JobState_JOB_DONE
+			}
+			if got := (found{counters.BadPages.Load() > 0, fails(false), fails(true)}); got != test.want {
+				t.Errorf("found %+v, want %+v", got, test.want)
+			}
+		})
+	}
+}
+
+// fileOfSize returns a file below dir that has at least the given size.
+func fileOfSize(t *testing.T, dir string, size int64) (found string) {
+	t.Helper()
+	err := filepath.Walk(dir, func(path string, info os.FileInfo, err error) error {
+		if err == nil && info.Mode().IsRegular() && info.Size() >= size {
+			found = path
+		}
+		return err
+	})
+	if err != nil || found == "" {
+		t.Fatalf("%s has no file of %d bytes: %v", dir, size, err)
+	}
+	return found
 }
