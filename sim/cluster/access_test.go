@@ -7,8 +7,8 @@ import (
 
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/world"
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -77,15 +77,15 @@ func TestUnreadFilesMove(t *testing.T) {
 
 		b.step("look", func(ctx context.Context) error {
 			for i := range files {
-				s, err := b.client.Stat(ctx, "/"+set.Path(i), client.WithAccess())
-				if err != nil {
+				_, err := b.client.Stat(ctx, "/"+set.Path(i))
+				if err != nil && !dfs.IsKind(err, dfs.NotFound) {
 					return err
 				}
 				// The access time of a file that is never read is the time of the mount. Access
 				// times have a resolution of one day, so such a file moves on day 4 and not on day
 				// 3.
-				if moved, want := s.Symlink() != "", i%2 == 1 && today >= 4; moved != want {
-					t.Errorf("day %d: %s moved = %v, want %v; last access %v", today, s.Path, moved, want, s.AccessTime)
+				if moved, want := err != nil, i%2 == 1 && today >= 4; moved != want {
+					t.Errorf("day %d: %s moved = %v, want %v", today, set.Path(i), moved, want)
 				}
 			}
 			return nil

@@ -1,4 +1,4 @@
-description: One small file becomes hot for a while, and further workers keep extra copies of it. A policy archives old, unread tables.
+description: One small file becomes hot for a while, and further workers keep extra copies of it. A policy moves old, unread tables.
 workers: 3000
 clients: 3000
 racks: 30

@@ -88,10 +88,6 @@ func skipSnapshots(root dfs.Path, visit WalkFunc) WalkFunc {
 func (c *Client) linkedDirectory(
 	ctx context.Context, link *dfs.FileStatus, opts []ListOption,
 ) (*dfs.FileStatus, error) {
-	if link.Moved() {
-		return link, nil
-	}
-
 	target, err := c.p.View.Follow(ctx, link.Path, statOptions(opts))
 	if dfs.IsKind(err, dfs.NotFound) || (err == nil && !target.IsDir()) {
 		return link, nil

@@ -126,6 +126,8 @@ type FileStatus struct {
 	Pinned     bool
 
 	ReplicationMin     int32
+	PolicyReplicas     int32 // the part of ReplicationMin that a policy has added
+	PinnedByPolicy     bool  // Pinned is set only because a policy asks for it
 	ReplicationMax     int32 // 0 means no limit
 	ReplicationDurable int32
 	Xattr              map[string][]byte
@@ -171,35 +173,11 @@ func (s *FileStatus) File() FileVersion {
 // IsDir reports whether s describes a directory.
 func (s *FileStatus) IsDir() bool { return s.Type == TypeDirectory }
 
-// MovedXattr marks a stub: a symbolic link that a tiering policy left in place of a file. Its
-// target is an absolute path in the namespace, which a FUSE mount must translate.
-const MovedXattr = "forebay.moved"
+// OwnPin reports whether a user has pinned s, as opposed to a policy.
+func (s *FileStatus) OwnPin() bool { return s.Pinned && !s.PinnedByPolicy }
 
-// Moved reports whether s is a stub (see MovedXattr).
-//
-// Unstable: for Forebay's own packages.
-func (s *FileStatus) Moved() bool {
-	_, moved := s.Xattr[MovedXattr]
-	return moved && s.Symlink() != ""
-}
-
-// ArchivedXattr is set on a file that a tiering policy has moved, at its new path. The value is an
-// ArchiveMark.
-const ArchivedXattr = "forebay.archived"
-
-// ArchiveMark returns the value of ArchivedXattr. It encodes the inode IDs of the original file and
-// of the symbolic link that replaced it. link is 0 until that link exists.
-func ArchiveMark(file, link InodeID) []byte { return fmt.Appendf(nil, "%d %d", file, link) }
-
-// ArchivedFor decodes s's ArchiveMark. It returns zeros if there is none.
-//
-// Unstable: for Forebay's own packages.
-func (s *FileStatus) ArchivedFor() (file, link InodeID) {
-	if _, err := fmt.Sscanf(string(s.Xattr[ArchivedXattr]), "%d %d", &file, &link); err != nil {
-		return 0, 0
-	}
-	return file, link
-}
+// OwnReplicationMin returns the minimum replication that a user has set, as opposed to a policy.
+func (s *FileStatus) OwnReplicationMin() int32 { return s.ReplicationMin - s.PolicyReplicas }
 
 // ContentXattrPrefix begins the names of extended attributes that describe one version of a file,
 // such as its ETag. A writer sets them together with the content, and every new version drops them.

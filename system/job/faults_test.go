@@ -129,8 +129,8 @@ func TestStartedOnce(t *testing.T) {
 	}
 }
 
-// TestNoRunWithoutPolicies checks that RunPolicies clears the ID of the last enforcement job when
-// no policy remains.
+// TestNoRunWithoutPolicies checks that policy runs end with the one that follows the removal of the
+// last policy.
 func TestNoRunWithoutPolicies(t *testing.T) {
 	b := newHarness(t)
 	for _, before := range []string{"", "pin"} { // A policy may be positioned before itself.
@@ -148,13 +148,22 @@ func TestNoRunWithoutPolicies(t *testing.T) {
 		})
 	}
 
-	if err := b.RemovePolicy("pin"); err != nil {
+	if err := b.RemovePolicy(b.now, "pin"); err != nil {
 		t.Fatal(err)
 	}
 
-	b.RunPolicies(b.now)
-	if set := b.Policies(); set.Job != 0 {
-		t.Errorf("policies = %v, want no enforcement job", set)
+	// One more run ends the policy's pins, and no run follows it.
+	last := b.Policies().Job
+	for task := b.lease("x"); task != nil; task = b.lease("x") {
+		b.report(&proto.ReportTaskRequest{
+			Executor: "x", Job: task.Job, Task: task.Id, Done: true, Began: task.Range,
+			Next: &proto.JobRange{}, End: true,
+		})
+	}
+
+	b.now = b.now.Add(24 * time.Hour)
+	if task := b.lease("x"); task != nil || b.Policies().Job != last || b.Policies().Enforced == 0 {
+		t.Errorf("policies = %v, task = %v, want no run after job %d", b.Policies(), task, last)
 	}
 }
 

@@ -63,24 +63,11 @@ func CheckPolicy(p *proto.Policy) error {
 	return nil
 }
 
-// ArchivePath returns where a policy with the given target stores the file at p. It appends the
-// whole path, so files from different patterns do not collide.
-func ArchivePath(target string, p dfs.Path) dfs.Path {
+// MovedPath returns where a policy with the given target moves the file at p. It appends the whole
+// path, so files from different patterns do not collide.
+func MovedPath(target string, p dfs.Path) dfs.Path {
 	// CheckPolicy ensures that neither target nor p is "/", so plain concatenation is safe.
 	return dfs.MustPath(target) + p
-}
-
-// PolicyStatus returns the status that policies are evaluated against, which is normally s. If s is
-// the symbolic link (stub) left in place of an archived file, the caller passes the result of
-// Client.Archived as chain. PolicyStatus then returns the status of the archived content, but with
-// the path of s.
-func PolicyStatus(s *dfs.FileStatus, chain []*dfs.FileStatus) *dfs.FileStatus {
-	if len(chain) == 0 {
-		return s
-	}
-	content := *chain[len(chain)-1]
-	content.Path = s.Path
-	return &content
 }
 
 // checkCycles rejects a set of policies that could move files in a loop. It compares only the
@@ -97,7 +84,7 @@ func checkCycles(all []*proto.Policy) error {
 	feeds := func(p, q *proto.Policy) bool {
 		from, _ := RootOf(p.Pattern) // CheckPolicy has validated both patterns.
 		next, _ := RootOf(q.Pattern)
-		there := ArchivePath(p.MoveTo, dfs.Path(from.Path))
+		there := MovedPath(p.MoveTo, dfs.Path(from.Path))
 		root := dfs.Path(next.Path)
 		return there.Contains(root) || root.Contains(there)
 	}

@@ -204,7 +204,7 @@ func TestPolicyRuns(t *testing.T) {
 	if order != "p2p0p1" {
 		t.Errorf("policy order = %s, want p2p0p1", order)
 	}
-	if err := b.RemovePolicy("p0"); err != nil || len(b.Policies().Policies) != 2 {
+	if err := b.RemovePolicy(b.now, "p0"); err != nil || len(b.Policies().Policies) != 2 {
 		t.Error("RemovePolicy did not remove the policy:", err)
 	}
 

@@ -85,16 +85,15 @@ func (s *Scheduler) PoliciesWith(p *proto.Policy, before string) ([]*proto.Polic
 	return all, checkCycles(all)
 }
 
-// RemovePolicy removes a policy without undoing its effects.
-func (s *Scheduler) RemovePolicy(name string) error {
+// RemovePolicy removes a policy. It then schedules a policy run, which ends the pins and replicas
+// that the policy gave.
+func (s *Scheduler) RemovePolicy(now time.Time, name string) error {
 	at := s.policyAt(name)
 	if at < 0 {
 		return noPolicy("remove policy", name)
 	}
 	s.policies.Policies = slices.Delete(slices.Clone(s.policies.Policies), at, at+1)
-	// A later policy may now apply to files that have not changed.
-	s.policies.Enforced, s.policies.Thorough = 0, true
-	s.log(policyKey, s.policies)
+	s.RunPolicies(now)
 	s.markBoundary()
 	return nil
 }
@@ -114,22 +113,18 @@ func (s *Scheduler) RunPolicies(now time.Time) {
 	s.policies.Again = true
 	s.policies.Enforced = 0
 	s.policies.Thorough = true
-
-	if e, ok := s.jobs.Get(s.policies.Job); len(s.policies.Policies) == 0 && (!ok || hasEnded(e.job.State)) {
-		// No run will start, so clear the job ID, or callers would mistake the last run for a new
-		// one.
-		s.policies.Job = 0
-	}
-
 	s.log(policyKey, s.policies)
 	s.startPolicyRun(now)
 }
 
 // policiesDue returns when the next policy run may start, or zero if none is pending.
 func (s *Scheduler) policiesDue() time.Time {
-	if len(s.policies.Policies) == 0 {
+	// After the last policy is removed, runs continue until one has succeeded.
+	everHadPolicies := s.policies.Job != 0
+	if len(s.policies.Policies) == 0 && (!everHadPolicies || s.policies.Enforced != 0) {
 		return time.Time{}
 	}
+
 	if e, ok := s.jobs.Get(s.policies.Job); ok && !hasEnded(e.job.State) {
 		return time.Time{}
 	}
@@ -142,7 +137,8 @@ func (s *Scheduler) policiesDue() time.Time {
 
 // startPolicyRun starts a policy run if one is due. For each distinct pattern, a run first syncs
 // the matching trees. It then applies all policies to each file that has changed, or may have
-// reached a policy's age, since the last run.
+// reached a policy's age, since the last run. Last, it ends the pins and replicas of the files that
+// no pattern matches any more.
 func (s *Scheduler) startPolicyRun(now time.Time) {
 	due := s.policiesDue()
 	if due.IsZero() || now.Before(due) {
@@ -158,6 +154,8 @@ func (s *Scheduler) startPolicyRun(now time.Time) {
 			roots = append(roots, &proto.JobRoot{Path: root.Path, Pattern: root.Pattern, SyncOnly: true}, root)
 		}
 	}
+
+	roots = append(roots, &proto.JobRoot{Path: string(dfs.Root), Unmatched: true})
 
 	s.last++
 	e := s.add(&proto.Job{
@@ -177,10 +175,10 @@ func (s *Scheduler) startPolicyRun(now time.Time) {
 }
 
 // revisitSpared makes the next policy run visit all files if the ended job has removed a dataset
-// snapshot. Earlier runs have not archived the files that the snapshot needed.
+// snapshot. Earlier runs have not moved the files that the snapshot needed.
 func (s *Scheduler) revisitSpared(ended *proto.Job) {
-	archives := func(p *proto.Policy) bool { return p.MoveTo != "" }
-	if ended.Spec.Kind == RemoveSnapshot && slices.ContainsFunc(s.policies.Policies, archives) {
+	moves := func(p *proto.Policy) bool { return p.MoveTo != "" }
+	if ended.Spec.Kind == RemoveSnapshot && slices.ContainsFunc(s.policies.Policies, moves) {
 		s.policies.Enforced = 0
 		s.policies.Thorough = true
 		s.log(policyKey, s.policies)

@@ -274,7 +274,7 @@ func (s *jobsServer) Policies(ctx context.Context, r *proto.PoliciesRequest) (*p
 		case r.Put != nil:
 			err = all.PutPolicy(now, r.Put, r.Before, r.Identity)
 		case r.Remove != "":
-			err = all.RemovePolicy(r.Remove)
+			err = all.RemovePolicy(now, r.Remove)
 		case r.Run:
 			all.RunPolicies(now)
 		}

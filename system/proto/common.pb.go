@@ -589,10 +589,12 @@ type FileStatus struct {
 	Target             []byte                 `protobuf:"bytes,31,opt,name=target,proto3" json:"target,omitempty"`                                           // the target of a symbolic link, or the description of a special file
 	// The block token for FileRef.token. In the result of CreateFile it permits writing, and
 	// otherwise reading. It may be absent; see RenewTokens.
-	Token         []byte         `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
-	Snapshot      *SnapshotEntry `protobuf:"bytes,43,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // set for the root and the entries of a dataset snapshot
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Token          []byte         `protobuf:"bytes,32,opt,name=token,proto3" json:"token,omitempty"`
+	Snapshot       *SnapshotEntry `protobuf:"bytes,43,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                      // set for the root and the entries of a dataset snapshot
+	PinnedByPolicy bool           `protobuf:"varint,44,opt,name=pinned_by_policy,json=pinnedByPolicy,proto3" json:"pinned_by_policy,omitempty"` // pinned is set only because a policy asks for it
+	PolicyReplicas int32          `protobuf:"varint,45,opt,name=policy_replicas,json=policyReplicas,proto3" json:"policy_replicas,omitempty"`   // the part of replication_min that a policy has added
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *FileStatus) Reset() {
@@ -847,6 +849,20 @@ func (x *FileStatus) GetSnapshot() *SnapshotEntry {
 		return x.Snapshot
 	}
 	return nil
+}
+
+func (x *FileStatus) GetPinnedByPolicy() bool {
+	if x != nil {
+		return x.PinnedByPolicy
+	}
+	return false
+}
+
+func (x *FileStatus) GetPolicyReplicas() int32 {
+	if x != nil {
+		return x.PolicyReplicas
+	}
+	return 0
 }
 
 // SnapshotEntry is a dfs.SnapshotEntry.
@@ -1896,7 +1912,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xd2\b\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xa5\t\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1937,7 +1953,9 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"changeTime\x12\x16\n" +
 	"\x06target\x18\x1f \x01(\fR\x06target\x12\x14\n" +
 	"\x05token\x18  \x01(\fR\x05token\x125\n" +
-	"\bsnapshot\x18+ \x01(\v2\x19.forebay.v1.SnapshotEntryR\bsnapshot\x1a8\n" +
+	"\bsnapshot\x18+ \x01(\v2\x19.forebay.v1.SnapshotEntryR\bsnapshot\x12(\n" +
+	"\x10pinned_by_policy\x18, \x01(\bR\x0epinnedByPolicy\x12'\n" +
+	"\x0fpolicy_replicas\x18- \x01(\x05R\x0epolicyReplicas\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

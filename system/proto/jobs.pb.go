@@ -1103,7 +1103,7 @@ type Policy struct {
 	Free     *bool  `protobuf:"varint,12,opt,name=free,proto3,oneof" json:"free,omitempty"`         // drop cached copies
 	Persist  *bool  `protobuf:"varint,13,opt,name=persist,proto3,oneof" json:"persist,omitempty"`   // write it to the under store
 	Expire   *bool  `protobuf:"varint,14,opt,name=expire,proto3,oneof" json:"expire,omitempty"`     // remove it, from the under store too
-	// Move the file's content below this directory, and leave a symbolic link in its place.
+	// Move the file below this directory, with its whole path.
 	MoveTo string `protobuf:"bytes,17,opt,name=move_to,json=moveTo,proto3" json:"move_to,omitempty"`
 	// The policy neither persists, moves nor expires files; see HeldOrder. Only the leader sets it.
 	Held          bool `protobuf:"varint,18,opt,name=held,proto3" json:"held,omitempty"`
@@ -1759,10 +1759,12 @@ func (x *MigrationSpec) GetSourceMount() uint64 {
 
 // JobRoot is one of a job's paths, as validated by the master.
 type JobRoot struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                          // where the walk begins
-	Pattern       string                 `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`                    // selects entries and their descendants; empty selects all
-	SyncOnly      bool                   `protobuf:"varint,3,opt,name=sync_only,json=syncOnly,proto3" json:"sync_only,omitempty"` // only sync the selected trees with the under stores
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Path     string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`                          // where the walk begins
+	Pattern  string                 `protobuf:"bytes,2,opt,name=pattern,proto3" json:"pattern,omitempty"`                    // selects entries and their descendants; empty selects all
+	SyncOnly bool                   `protobuf:"varint,3,opt,name=sync_only,json=syncOnly,proto3" json:"sync_only,omitempty"` // only sync the selected trees with the under stores
+	// Select only files that have a pin or replicas from a policy, and that no other root selects.
+	Unmatched     bool `protobuf:"varint,4,opt,name=unmatched,proto3" json:"unmatched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1814,6 +1816,13 @@ func (x *JobRoot) GetPattern() string {
 func (x *JobRoot) GetSyncOnly() bool {
 	if x != nil {
 		return x.SyncOnly
+	}
+	return false
+}
+
+func (x *JobRoot) GetUnmatched() bool {
+	if x != nil {
+		return x.Unmatched
 	}
 	return false
 }
@@ -3156,11 +3165,12 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\v_write_type\"O\n" +
 	"\rMigrationSpec\x12\x1b\n" +
 	"\tread_only\x18\x01 \x01(\bR\breadOnly\x12!\n" +
-	"\fsource_mount\x18\x02 \x01(\x04R\vsourceMount\"T\n" +
+	"\fsource_mount\x18\x02 \x01(\x04R\vsourceMount\"r\n" +
 	"\aJobRoot\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1b\n" +
-	"\tsync_only\x18\x03 \x01(\bR\bsyncOnly\"\x8e\x02\n" +
+	"\tsync_only\x18\x03 \x01(\bR\bsyncOnly\x12\x1c\n" +
+	"\tunmatched\x18\x04 \x01(\bR\tunmatched\"\x8e\x02\n" +
 	"\tJobCounts\x12\x14\n" +
 	"\x05found\x18\x01 \x01(\x03R\x05found\x12\x1f\n" +
 	"\vfound_bytes\x18\x02 \x01(\x03R\n" +

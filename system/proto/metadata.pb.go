@@ -3208,9 +3208,10 @@ type Usage struct {
 	Directory bool  `protobuf:"varint,12,opt,name=directory,proto3" json:"directory,omitempty"`
 	// The tree has not been listed as a whole within its sync interval, so the totals may lack other
 	// programs' changes. A recursive Load updates them. Only GetUsage sets it.
-	Stale         bool `protobuf:"varint,13,opt,name=stale,proto3" json:"stale,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Stale          bool  `protobuf:"varint,13,opt,name=stale,proto3" json:"stale,omitempty"`
+	PolicySettings int64 `protobuf:"varint,14,opt,name=policy_settings,json=policySettings,proto3" json:"policy_settings,omitempty"` // the files that have a pin or replicas from a policy
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Usage) Reset() {
@@ -3332,6 +3333,13 @@ func (x *Usage) GetStale() bool {
 		return x.Stale
 	}
 	return false
+}
+
+func (x *Usage) GetPolicySettings() int64 {
+	if x != nil {
+		return x.PolicySettings
+	}
+	return 0
 }
 
 // GetUsage returns one Usage. It does not load or sync anything.
@@ -5284,8 +5292,11 @@ type SetAttribute struct {
 	ReplicationMax *int32                 `protobuf:"varint,11,opt,name=replication_max,json=replicationMax,proto3,oneof" json:"replication_max,omitempty"`
 	IfInode        uint64                 `protobuf:"varint,12,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"` // if not 0, fail with STALE unless path is this inode
 	Cursor         []byte                 `protobuf:"bytes,13,opt,name=cursor,proto3" json:"cursor,omitempty"`                   // with recursive, Result.cursor of the previous request
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// pinned and replication_min are what the policies ask for. They replace what policies have asked
+	// for before, and never lower what a user has set. Only the superuser may set this.
+	ByPolicy      bool `protobuf:"varint,14,opt,name=by_policy,json=byPolicy,proto3" json:"by_policy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SetAttribute) Reset() {
@@ -5393,6 +5404,13 @@ func (x *SetAttribute) GetCursor() []byte {
 		return x.Cursor
 	}
 	return nil
+}
+
+func (x *SetAttribute) GetByPolicy() bool {
+	if x != nil {
+		return x.ByPolicy
+	}
+	return false
 }
 
 type SetXattr struct {
@@ -6711,7 +6729,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"=\n" +
 	"\x0fListCredentials\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\fR\x04from\"\xdd\x02\n" +
+	"\x04from\x18\x02 \x01(\fR\x04from\"\x86\x03\n" +
 	"\x05Usage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -6727,7 +6745,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	" \x01(\x03R\x06oldest\x12\x16\n" +
 	"\x06newest\x18\v \x01(\x03R\x06newest\x12\x1c\n" +
 	"\tdirectory\x18\f \x01(\bR\tdirectory\x12\x14\n" +
-	"\x05stale\x18\r \x01(\bR\x05stale\"\x1e\n" +
+	"\x05stale\x18\r \x01(\bR\x05stale\x12'\n" +
+	"\x0fpolicy_settings\x18\x0e \x01(\x03R\x0epolicySettings\"\x1e\n" +
 	"\bGetUsage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\" \n" +
 	"\n" +
@@ -6907,7 +6926,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05force\x18\b \x01(\bR\x05force\x12\x14\n" +
 	"\x05prune\x18\t \x01(\bR\x05prune\x12)\n" +
 	"\x10discard_settings\x18\n" +
-	" \x01(\bR\x0fdiscardSettings\"\xb8\x03\n" +
+	" \x01(\bR\x0fdiscardSettings\"\xd5\x03\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
@@ -6920,7 +6939,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	" \x01(\x05H\x05R\x0ereplicationMin\x88\x01\x01\x12,\n" +
 	"\x0freplication_max\x18\v \x01(\x05H\x06R\x0ereplicationMax\x88\x01\x01\x12\x19\n" +
 	"\bif_inode\x18\f \x01(\x04R\aifInode\x12\x16\n" +
-	"\x06cursor\x18\r \x01(\fR\x06cursorB\a\n" +
+	"\x06cursor\x18\r \x01(\fR\x06cursor\x12\x1b\n" +
+	"\tby_policy\x18\x0e \x01(\bR\bbyPolicyB\a\n" +
 	"\x05_modeB\b\n" +
 	"\x06_ownerB\b\n" +
 	"\x06_groupB\v\n" +

@@ -3468,6 +3468,11 @@ func (m *Usage) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.PolicySettings != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PolicySettings))
+		i--
+		dAtA[i] = 0x70
+	}
 	if m.Stale {
 		i--
 		if m.Stale {
@@ -5310,6 +5315,16 @@ func (m *SetAttribute) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.ByPolicy {
+		i--
+		if m.ByPolicy {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x70
 	}
 	if len(m.Cursor) > 0 {
 		i -= len(m.Cursor)
@@ -7897,6 +7912,9 @@ func (m *Usage) SizeVT() (n int) {
 	if m.Stale {
 		n += 2
 	}
+	if m.PolicySettings != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.PolicySettings))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8605,6 +8623,9 @@ func (m *SetAttribute) SizeVT() (n int) {
 	l = len(m.Cursor)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.ByPolicy {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -16759,6 +16780,25 @@ func (m *Usage) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Stale = bool(v != 0)
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field PolicySettings", wireType)
+			}
+			m.PolicySettings = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.PolicySettings |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -21271,6 +21311,26 @@ func (m *SetAttribute) UnmarshalVT(dAtA []byte) error {
 				m.Cursor = []byte{}
 			}
 			iNdEx = postIndex
+		case 14:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ByPolicy", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.ByPolicy = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -8,7 +8,6 @@
 package snapshot
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -110,7 +109,7 @@ func ChunkRef(source *proto.SnapshotSource, chunk *proto.ManifestRef) *proto.Fil
 func FileRef(source *proto.SnapshotSource, e *manifest.Entry) *proto.FileRef {
 	f := &proto.FileRef{
 		Inode: e.Inode, Version: e.Version, BlockSize: e.BlockSize, Length: e.Length, Persisted: true,
-		MountId: source.DataMount, UfsPath: ufs.Join(source.DataDir, cmp.Or(e.Object, e.Path)),
+		MountId: source.DataMount, UfsPath: ufs.Join(source.DataDir, e.Path),
 		Fingerprint: e.Fingerprint, Snapshot: &proto.SnapshotRef{Id: source.Id, ObjectVersion: e.ObjectVersion},
 	}
 

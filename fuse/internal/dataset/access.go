@@ -1,30 +1,19 @@
 package dataset
 
 import (
-	"context"
-
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/identity"
-	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// The kernel checks permissions by itself, with attributes that it caches for all users. It knows
-// neither that the masters have removed a user from a group, nor that an archived file is protected
-// by the directories above its stub. The attributes of such entries are therefore not cached. Each
-// permission check then sends a GETATTR as its user, which the daemon can refuse.
+// The kernel checks permissions by itself, with attributes that it caches for all users. It does
+// not know that the masters have removed a user from a group. The attributes of the entries that
+// this affects are therefore not cached. Each permission check then sends a GETATTR as its user,
+// which the daemon can refuse.
 
 // checksEachUse implements metadata.Caching.ChecksEachUse.
-func (fs *FS) checksEachUse(s *dfs.FileStatus) bool {
-	return fs.mayBeArchived(s) || fs.Callers.AffectedByRemovals(s)
-}
-
-// mayBeArchived reports whether s may be an archived file on a shared mount. A status that was
-// fetched for a user without access does not tell.
-func (fs *FS) mayBeArchived(s *dfs.FileStatus) bool {
-	return fs.AllowOther && !s.IsDir() && (s.Unreadable || s.Xattr[dfs.ArchivedXattr] != nil)
-}
+func (fs *FS) checksEachUse(s *dfs.FileStatus) bool { return fs.Callers.AffectedByRemovals(s) }
 
 // GetAttr implements fuse.RawFileSystem. The requests that reads of an open file cause are never
 // refused.
@@ -38,30 +27,18 @@ func (fs *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) 
 	if err != nil {
 		return fs.Errno(err)
 	}
-	if in.Flags()&fuse.FUSE_GETATTR_FH == 0 && fs.refuses(in.Caller, n, s) {
+	if in.Flags()&fuse.FUSE_GETATTR_FH == 0 && fs.refuses(in.Caller, s) {
 		return fuse.EACCES
 	}
 	return fs.ReplyAttr(in.Caller, n, s, unlinked, out)
 }
 
-// refuses reports whether the masters deny the caller what the kernel may allow for n, whose status
-// is s.
-func (fs *FS) refuses(caller fuse.Caller, n *inode.Node, s *dfs.FileStatus) bool {
-	switch {
-	case s.IsDir():
+// refuses reports whether the masters deny the caller what the kernel may allow for s.
+func (fs *FS) refuses(caller fuse.Caller, s *dfs.FileStatus) bool {
+	if s.IsDir() {
 		return fs.Callers.HasLost(caller, s, identity.Execute)
-	case fs.Callers.HasLost(caller, s, identity.Read):
-		return true
-	case !fs.mayBeArchived(s):
-		return false
 	}
-
-	path, err := fs.Inodes.Path(n)
-	if err != nil {
-		return false // Only descriptors still lead to it.
-	}
-	_, err = fs.Callers.Client(caller).Stat(context.Background(), string(path))
-	return err != nil && !dfs.IsKind(err, dfs.NotFound)
+	return fs.Callers.HasLost(caller, s, identity.Read)
 }
 
 // OpenDir implements fuse.RawFileSystem. The kernel may have the listing from another user.

@@ -2,7 +2,6 @@ package metadata
 
 import (
 	"fmt"
-	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -40,7 +39,7 @@ func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 	}
 
 	_, out.Rdev = parseSpecial(s)
-	if target := linkTarget(s); target != "" {
+	if target := inode.Unescape(s.Symlink()); target != "" {
 		out.Size = uint64(len(target))
 	}
 
@@ -53,21 +52,6 @@ func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 
 	out.Uid = fs.Callers.UID(s.Owner)
 	out.Gid = fs.Callers.GID(s.Group)
-}
-
-// linkTarget returns a symlink's target. The symlink that a tiering policy leaves in place of a
-// moved file holds an absolute path in the namespace. linkTarget makes that path relative, so that
-// it resolves under any mount point.
-func linkTarget(s *dfs.FileStatus) string {
-	target := s.Symlink()
-	if !s.Moved() {
-		return inode.Unescape(target)
-	}
-	relative, err := filepath.Rel(string(s.Path.Parent()), target)
-	if err != nil { // not expected, because both paths are absolute
-		return target
-	}
-	return inode.Unescape(relative)
 }
 
 // FileType returns the S_IFMT bits for s.

@@ -358,5 +358,5 @@ func (fs *FS) Readlink(_ <-chan struct{}, header *fuse.InHeader) ([]byte, fuse.S
 	if s.Symlink() == "" {
 		return nil, fuse.EINVAL
 	}
-	return []byte(linkTarget(s)), fuse.OK
+	return []byte(inode.Unescape(s.Symlink())), fuse.OK
 }

@@ -64,13 +64,6 @@ func testFill(t *testing.T) {
 		"link": {
 			dfs.FileStatus{Mode: 0o777, Type: dfs.TypeSymlink, Target: "../there"}, syscall.S_IFLNK | 0o777, 1, 8, 0,
 		},
-		"moved file": {
-			dfs.FileStatus{
-				Path: "/a/b", Mode: 0o777, Type: dfs.TypeSymlink, Target: "/cold/a/b",
-				Xattr: map[string][]byte{dfs.MovedXattr: nil},
-			},
-			syscall.S_IFLNK | 0o777, 1, uint64(len("../cold/a/b")), 0,
-		},
 		"pipe": {
 			dfs.FileStatus{Mode: 0o600, Type: dfs.TypeSpecial, Target: "fifo"}, syscall.S_IFIFO | 0o600, 1, 0, 0,
 		},

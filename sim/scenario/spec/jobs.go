@@ -97,7 +97,7 @@ const JobPollInterval = time.Second
 
 // jobOperations lists the operations that need job executors.
 var jobOperations = []string{
-	"tenants", "job", "drain", "mirror", "migrate", "external-symlink", "import", "snapshot",
+	"tenants", "job", "drain", "mirror", "migrate", "policy", "external-symlink", "import", "snapshot",
 }
 
 // NeedsJobs reports whether workers must run job executors. Idle executors still generate events,

@@ -164,7 +164,7 @@ var commonProfiles = []Profile{
 		operations: []string{"write", "job"},
 		moreOperations: []string{
 			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "mkdir",
-			"denied-access", "load-metadata", "migrate",
+			"denied-access", "load-metadata", "migrate", "policy",
 		},
 		moreFaults: []string{KindKillLeader, "restart-worker", KindBrownout, "cut-worker", "pause-worker"},
 		jobs:       true,

@@ -166,7 +166,7 @@ func faultStream(streams *random.Streams, kind string) *rand.Rand { return strea
 // long that few other operations would run.
 var LongOperations = append([]string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "lock", "mirror", "mount",
-	"persist-status",
+	"persist-status", "policy",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 	"atomic-write", "external-overwrite", "share", "symlinks", "compaction", "migrate",
 }, FUSEOperations...)

@@ -117,7 +117,7 @@ func (c *Client) PreviewPolicy(ctx context.Context, p *pb.Policy, before string)
 	return c.policies(ctx, "add policy", &pb.PoliciesRequest{Put: p, Before: before, DryRun: true})
 }
 
-// RemovePolicy removes a policy without undoing its effects. It may return NotFound if a response
+// RemovePolicy removes a policy, and starts a policy run. It may return NotFound if a response
 // was lost and the call was retried.
 func (c *Client) RemovePolicy(ctx context.Context, name string) (*pb.PolicySet, error) {
 	return c.policies(ctx, "remove policy", &pb.PoliciesRequest{Remove: name})

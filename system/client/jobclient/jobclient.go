@@ -109,6 +109,26 @@ func (c *Client) SetAttributeStep(ctx context.Context, op *pb.SetAttribute) (cha
 	return result.GetFilesAffected(), result.GetCursor(), err
 }
 
+// SetPolicySettings replaces the pin and the minimum replication that policies give to s, and
+// returns s with the values in force. It returns Stale if another file has taken the path of s.
+func (c *Client) SetPolicySettings(
+	ctx context.Context, s *dfs.FileStatus, pin bool, replicas int32,
+) (*dfs.FileStatus, error) {
+	result, err := c.view.SetAttribute(ctx, &pb.SetAttribute{
+		Path: string(s.Path), IfInode: uint64(s.ID), ByPolicy: true, Pinned: &pin, ReplicationMin: &replicas,
+	}, session.Batched)
+	if err != nil {
+		return nil, err
+	}
+
+	now := *s
+	now.Pinned = result.Status.GetPinned()
+	now.PinnedByPolicy = result.Status.GetPinnedByPolicy()
+	now.ReplicationMin = result.Status.GetReplicationMin()
+	now.PolicyReplicas = result.Status.GetPolicyReplicas()
+	return &now, nil
+}
+
 // StatIn returns the status of p without a sync. Unless parent is 0, it returns Stale if p is in
 // another directory.
 func (c *Client) StatIn(ctx context.Context, parent dfs.InodeID, p dfs.Path) (*dfs.FileStatus, error) {

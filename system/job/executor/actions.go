@@ -25,21 +25,9 @@ type action func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, e
 
 // actions maps each job kind to its action.
 var actions = map[string]action{
-	job.Load: onContent(load), job.Replicate: onContent(replicate), job.Free: onContent(free),
+	job.Load: load, job.Replicate: replicate, job.Free: free,
 	job.Persist: persist, job.Copy: copyOne, job.Move: moveOne, job.Repair: repair, job.Enforce: enforce,
 	job.Evacuate: evacuate, job.Consistency: check, job.Remove: removeFile, job.Migrate: migrateOne,
-}
-
-// onContent wraps an action so that, for an archived file, it applies to the archived content
-// rather than to the symbolic link left at the file's path.
-func onContent(do action) action {
-	return func(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-		s, err := jobclient.For(t.c).Content(ctx, s)
-		if err != nil {
-			return outcome{}, err
-		}
-		return do(t, ctx, s)
-	}
 }
 
 // hasNoData reports whether a file is empty or incomplete.

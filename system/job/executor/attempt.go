@@ -41,6 +41,7 @@ type attempt struct {
 	leaseNs   int64
 	executor  string
 	limiter   *limiter // nil if the job has no rate limit
+	policyRun *attempt // the attempt for which this one moves files, or nil; see moverTo
 
 	mu        sync.Mutex
 	counts    proto.JobCounts
@@ -55,7 +56,8 @@ type attempt struct {
 	cacheRoom *int64            // for a migration, the bytes that it may still cache in advance; nil if not yet known
 	pending   []*dfs.FileStatus // files that await persistence
 
-	counterparts map[counterpartKey]*sharedCounterpart
+	counterparts map[dfs.Path]*sharedCounterpart // by source directory
+	movers       map[string]*attempt             // by the target of a policy
 }
 
 // report returns a report with only the identifying fields set.
@@ -202,10 +204,18 @@ func (t *attempt) statOptions() []client.StatOption {
 // currently in its range of paths.
 func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) error {
 	if len(t.task.Paths) == 0 {
+		root := t.job.Roots[t.task.Range.Root]
 		w := &walk{
-			ctx: ctx, c: t.c, root: t.job.Roots[t.task.Range.Root], last: dfs.Path(t.task.Range.Last), visit: visit,
-			opts: t.statOptions(), skip: t.skipper(ctx),
+			ctx: ctx, c: t.c, root: root, last: dfs.Path(t.task.Range.Last), opts: t.statOptions(),
+			skip: t.skipper(ctx, root),
 		}
+		w.visit = func(s *dfs.FileStatus) error {
+			if !t.selects(root, s) {
+				return nil
+			}
+			return visit(s)
+		}
+
 		if k := t.job.Spec.Kind; k == job.Load || k == job.Replicate {
 			// Fetch block locations with the listing, so that workers need not be queried about
 			// files that are not cached.
@@ -292,6 +302,11 @@ func (t *attempt) addBytes(bytes int64) {
 
 // warn records a problem without counting a failure.
 func (t *attempt) warn(text string) {
+	if t.policyRun != nil {
+		t.policyRun.warn(text)
+		return
+	}
+
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.problems) < maxAttemptProblems {

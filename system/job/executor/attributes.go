@@ -62,12 +62,12 @@ func changeBetween(original, copied *dfs.FileStatus) attributeChange {
 	if original.Type != dfs.TypeSymlink && !original.ModTime.Equal(copied.ModTime) {
 		set.ModTime = &original.ModTime
 	}
-	if original.Pinned != copied.Pinned {
-		set.Pinned = &original.Pinned
+	if original.OwnPin() != copied.OwnPin() {
+		set.Pinned = new(original.OwnPin())
 	}
 
-	if original.ReplicationMin != copied.ReplicationMin || original.ReplicationMax != copied.ReplicationMax {
-		set.ReplicationMin = &original.ReplicationMin
+	if original.OwnReplicationMin() != copied.OwnReplicationMin() || original.ReplicationMax != copied.ReplicationMax {
+		set.ReplicationMin = new(original.OwnReplicationMin())
 		set.ReplicationMax = &original.ReplicationMax
 	}
 	return change

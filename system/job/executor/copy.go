@@ -14,29 +14,19 @@ import (
 	"github.com/forebay/forebay/system/job"
 )
 
-// copyOne copies a file or creates a directory, unless the target is up to date. For an archived
-// file it copies the content.
+// copyOne copies a file or creates a directory, unless the target is up to date. With Verify set it
+// compares checksums: an existing copy that differs is replaced, and a new copy that differs is an
+// error. A migration compares the existing copies only in its first pass.
 func copyOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	from, err := jobclient.For(t.c).Content(ctx, s)
-	if err != nil {
-		return outcome{}, err
-	}
-	return t.copyVerified(ctx, s.Path, from)
-}
-
-// copyVerified copies the file at name, whose content is s. With Verify set it compares checksums:
-// an existing copy that differs is replaced, and a new copy that differs is an error. A migration
-// compares the existing copies only in its first pass.
-func (t *attempt) copyVerified(ctx context.Context, name dfs.Path, s *dfs.FileStatus) (outcome, error) {
-	done, err := t.copyChanged(ctx, name, s, false)
+	done, err := t.copyChanged(ctx, s, false)
 	if err != nil || !done.unchanged || !t.job.Spec.Verify || t.job.Pass != passCopy || s.Symlink() != "" {
 		return done, err
 	}
 
-	if same, err := t.sameBytes(ctx, s, job.TargetOf(t.job.Spec, name)); same || err != nil {
+	if same, err := t.sameBytes(ctx, s, job.TargetOf(t.job.Spec, s.Path)); same || err != nil {
 		return done, err
 	}
-	return t.copyChanged(ctx, name, s, true)
+	return t.copyChanged(ctx, s, true)
 }
 
 // verifyNew returns Corrupted if the job has Verify set, and the new copy made differs from s.
@@ -54,8 +44,8 @@ func (t *attempt) verifyNew(ctx context.Context, s, made *dfs.FileStatus) error 
 
 // copyChanged copies s unless the target is already a copy of it, or always if force is set. It
 // never replaces a directory with a file or the reverse.
-func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileStatus, force bool) (outcome, error) {
-	target := job.TargetOf(t.job.Spec, name)
+func (t *attempt) copyChanged(ctx context.Context, s *dfs.FileStatus, force bool) (outcome, error) {
+	target := job.TargetOf(t.job.Spec, s.Path)
 	// No sync is needed, because the job's listing task has already synced the destination
 	// directory.
 	var look []client.StatOption
@@ -80,10 +70,10 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	case s.IsDir() && t.job.Spec.DryRun:
 		return outcome{}, nil
 	case s.IsDir():
-		_, err := t.copyDirectory(ctx, name)
+		_, err := t.copyDirectory(ctx, s.Path)
 		return outcome{}, err
 	case !s.Completed:
-		return outcome{}, dfs.Errorf(dfs.Incomplete, "copy", string(name),
+		return outcome{}, dfs.Errorf(dfs.Incomplete, "copy", string(s.Path),
 			"it is still being written: run the job again when it is complete")
 	}
 
@@ -91,28 +81,24 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 		return outcome{}, err
 	}
 
-	if there {
-		same, err := t.isCopy(ctx, name, s, have, look)
-		if (same && !force) || err != nil {
-			return outcome{unchanged: true}, err
-		}
-
-		if t.job.Spec.NoReplace && !same {
-			if err := t.checkInterruptedCopy(ctx, s, have); err != nil {
-				return outcome{}, err
-			}
-		}
-		if err := checkNotArchived("copy to", have); err != nil {
+	// Any user who may write to the target can forge the mark of a copy, so a policy always
+	// compares the content.
+	same := there && isCopy(s, have)
+	if there && t.job.Spec.NoReplace && (!same || t.policyRun != nil) {
+		if err := t.checkInterruptedCopy(ctx, s, have); err != nil {
 			return outcome{}, err
 		}
 	}
+	if same && !force {
+		return outcome{unchanged: true}, nil
+	}
 
 	if t.job.Spec.DryRun {
-		t.plan(t.job.Spec.Kind, name)
+		t.plan(t.job.Spec.Kind, s.Path)
 		return outcome{bytes: s.Length}, nil
 	}
 
-	dir, err := t.prepareParent(ctx, name)
+	dir, err := t.prepareParent(ctx, s.Path)
 	if err == nil {
 		s, err = t.withAccessOfCopy(ctx, s, have, target)
 	}
@@ -123,7 +109,7 @@ func (t *attempt) copyChanged(ctx context.Context, name dfs.Path, s *dfs.FileSta
 	case s.Symlink() != "":
 		return outcome{}, t.copyLink(ctx, s, target, there)
 	case there && have.Symlink() != "":
-		return t.copyOverLink(ctx, dir, name, s, have)
+		return t.copyOverLink(ctx, dir, s, have)
 	}
 	return t.copyContent(ctx, dir, s, target, there)
 }
@@ -135,10 +121,17 @@ func (t *attempt) checkInterruptedCopy(ctx context.Context, s, have *dfs.FileSta
 		return dfs.Errorf(dfs.Incomplete, "copy to", string(have.Path), "it is still being written")
 	}
 
-	if s.Type == dfs.TypeFile && have.Type == dfs.TypeFile && have.ModTime.Equal(s.ModTime) {
+	// A store that keeps no modification times must not stop a policy for good.
+	timely := have.ModTime.Equal(s.ModTime) || t.policyRun != nil
+	if s.Type == dfs.TypeFile && have.Type == dfs.TypeFile && timely {
 		if same, err := t.sameBytes(ctx, s, have.Path); same || err != nil {
 			return err
 		}
+	}
+
+	if t.policyRun != nil {
+		return dfs.Errorf(dfs.AlreadyExists, "move", string(s.Path),
+			"a policy does not replace the other file at %s: rename or remove that file", have.Path)
 	}
 	return dfs.Errorf(dfs.AlreadyExists, "copy to", string(have.Path), "use --force to replace it")
 }
@@ -148,57 +141,20 @@ func errTargetIsFile(target dfs.Path) error {
 		"the target is a file, not a directory: remove it, or choose another target")
 }
 
-// isCopy reports whether have is an up-to-date copy of the file at name, whose content is s. A copy
-// is normally recognized by an xattr. If the copy has since been archived, that xattr is gone, so
-// isCopy compares length and modification time as rsync does, and for a move also the bytes. The
-// symbolic link of an archived file does not count as a copy of its own content.
-func (t *attempt) isCopy(
-	ctx context.Context, name dfs.Path, s, have *dfs.FileStatus, look []client.StatOption,
-) (bool, error) {
+// isCopy reports whether have is an up-to-date copy of s. A copy is recognized by an xattr.
+func isCopy(s, have *dfs.FileStatus) bool {
 	if isUnchangedOriginal(s, have) {
-		return true, nil
+		return true
 	}
 
-	if !have.Moved() {
-		// An object that was written again with other properties can have the same fingerprint.
-		current := have.CopyOf(s) && (!s.HasStoredProperties() || !s.ModTime.After(have.ModTime))
-		return (have.ID == s.ID && name != s.Path) ||
-			(have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || current)), nil
-	}
-
-	content, err := jobclient.For(t.c).Content(ctx, have, look...)
-	switch {
-	case dfs.IsKind(err, dfs.NotFound):
-		return false, nil
-	case err != nil:
-		return false, err
-	case content.ID == s.ID || s.Symlink() != "" || !content.Completed || content.Length != s.Length ||
-		!content.ModTime.Equal(s.ModTime):
-		return false, nil
-	case t.job.Spec.Kind == job.Move:
-		return t.sameBytes(ctx, s, have.Path)
-	}
-	return true, nil
+	// An object that was written again with other properties can have the same fingerprint.
+	current := have.CopyOf(s) && (!s.HasStoredProperties() || !s.ModTime.After(have.ModTime))
+	return have.Completed && have.Symlink() == s.Symlink() && (s.Symlink() != "" || current)
 }
 
 // copyOverLink copies s over a symbolic link, by writing the copy under a temporary name and
-// renaming it. If the link stands for an archived file, copyOverLink then removes the archived
-// content. The exception is archived content that is itself the source of the copy, which is kept
-// and becomes an ordinary file.
-func (t *attempt) copyOverLink(
-	ctx context.Context, dir counterpart, name dfs.Path, s, link *dfs.FileStatus,
-) (outcome, error) {
-	chain, err := jobclient.For(t.c).Archived(ctx, link)
-
-	source := slices.IndexFunc(chain, func(kept *dfs.FileStatus) bool { return kept.Path == name || kept.ID == s.ID })
-	if source >= 0 {
-		chain, name = chain[:source], chain[source].Path
-	}
-
-	if err = cmp.Or(err, t.checkNotInSource(link, chain)); err != nil {
-		return outcome{}, err
-	}
-
+// renaming it.
+func (t *attempt) copyOverLink(ctx context.Context, dir counterpart, s, link *dfs.FileStatus) (outcome, error) {
 	part := link.Path.Parent().Join(fmt.Sprintf(".forebay-copy-%d", link.ID))
 	done, err := t.copyContent(ctx, dir, s, part, true)
 	if err == nil {
@@ -208,19 +164,8 @@ func (t *attempt) copyOverLink(
 	if err != nil {
 		// The next attempt overwrites any leftover.
 		_ = t.c.Remove(ctx, string(part), client.RemoveOptions{FileOnly: true})
-		return done, err
 	}
-
-	t.dropArchived(ctx, link, chain)
-	if source >= 0 {
-		return done, t.unmark(ctx, name)
-	}
-	return done, nil
-}
-
-// unmark removes the xattr that identifies p as archived content.
-func (t *attempt) unmark(ctx context.Context, p dfs.Path) error {
-	return t.withRetries(ctx, func() error { return t.c.RemoveXattr(ctx, string(p), dfs.ArchivedXattr) })
+	return done, err
 }
 
 // copyAttributes copies the permissions and the settings of s. It modifies made.
@@ -231,15 +176,17 @@ func (t *attempt) copyAttributes(ctx context.Context, s, made *dfs.FileStatus) e
 	return t.copySettings(ctx, s, made)
 }
 
-// copySettings copies the extended attributes of s. Only moves copy the pin and the replication.
+// copySettings copies the extended attributes of s. Only moves copy the pin and the replication,
+// and not what a policy has given, because that depends on the path.
 func (t *attempt) copySettings(ctx context.Context, s, made *dfs.FileStatus) error {
 	var set client.Attributes
 	if t.job.Spec.Kind != job.Copy {
-		if s.Pinned {
-			set.Pinned = &s.Pinned
+		if s.OwnPin() {
+			set.Pinned = new(true)
 		}
-		if s.ReplicationMin > 0 || s.ReplicationMax > 0 {
-			set.ReplicationMin, set.ReplicationMax = &s.ReplicationMin, &s.ReplicationMax
+		if s.OwnReplicationMin() > 0 || s.ReplicationMax > 0 {
+			set.ReplicationMin = new(s.OwnReplicationMin())
+			set.ReplicationMax = &s.ReplicationMax
 		}
 	}
 
@@ -253,9 +200,8 @@ func (t *attempt) copySettings(ctx context.Context, s, made *dfs.FileStatus) err
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(s.Xattr)) {
-		if name == dfs.CopiedXattr || name == dfs.ArchivedXattr || name == dfs.MovedXattr || name == dfs.ACLXattr ||
-			name == dfs.DefaultACLXattr || (name == dfs.PropertiesXattr && !s.IsDir()) ||
-			bytes.Equal(made.Xattr[name], s.Xattr[name]) {
+		if name == dfs.CopiedXattr || name == dfs.ACLXattr || name == dfs.DefaultACLXattr ||
+			(name == dfs.PropertiesXattr && !s.IsDir()) || bytes.Equal(made.Xattr[name], s.Xattr[name]) {
 			continue
 		}
 		if err := t.setXattr(ctx, made, name, s.Xattr[name]); err != nil {
@@ -309,6 +255,9 @@ func (t *attempt) copyContent(
 	}
 
 	w, err := t.createCopy(ctx, s, target, how...)
+	if dfs.IsKind(err, dfs.AlreadyExists) && t.policyRun != nil { // The patterns of two policies can overlap.
+		err = dfs.Errorf(dfs.Conflict, "move", string(s.Path), "%s was created concurrently: try again", target)
+	}
 	if err != nil {
 		return outcome{}, err
 	}

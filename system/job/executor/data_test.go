@@ -217,11 +217,16 @@ func testEnforce(t *testing.T) {
 		t.Errorf("status = %+v, want pinned with ReplicationMin 1", s)
 	}
 
-	hold(3, persist)
-	hold(4, persist)
+	hold(3, pin, persist)
+	hold(4, pin, persist)
 	hold(3, pin, free) // The first policy keeps /d/a cached.
 	if s := stat(t, c, "/d/a", client.WithLocations()); s.CachedBytes == 0 {
 		t.Error("a pinned file was freed")
+	}
+
+	hold(3) // The pin ends with its policy.
+	if s := stat(t, c, "/d/a"); s.Pinned || s.ReplicationMin != 0 {
+		t.Errorf("status = %+v, want no pin and no replicas", s)
 	}
 
 	hold(4, &proto.Policy{Pattern: "/d", OlderNs: int64(time.Hour), Expire: new(true)})
@@ -388,10 +393,10 @@ func TestMoveSparesLateOverwrite(t *testing.T) { testenv.Virtual(t, testMoveSpar
 
 func testMoveSparesLateOverwrite(t *testing.T) {
 	c := connect(t)
-	write(t, c, "/source", "/copy")
+	write(t, c, "/source")
 	checked := stat(t, c, "/source")
 	write(t, c, "/source")
-	if err := executor.RemoveMoved(t.Context(), c, checked, stat(t, c, "/copy")); !dfs.IsKind(err, dfs.Stale) {
+	if err := executor.RemoveMoved(t.Context(), c, checked); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("got %v, want Stale", err)
 	}
 	stat(t, c, "/source")

@@ -2,8 +2,6 @@ package executor
 
 import (
 	"context"
-	"fmt"
-	"strings"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/jobclient"
@@ -13,10 +11,10 @@ import (
 	"github.com/forebay/forebay/system/snapshot"
 )
 
-// A file is often protected only by a directory above it. So before a file is copied, moved or
-// archived, each directory on its way gets a counterpart that admits no more users. A new
-// counterpart gets the permissions of its source. An existing one only loses permissions, because
-// it may protect other files, unless the job is to make two trees identical.
+// A file is often protected only by a directory above it. So before a file is copied or moved, each
+// directory on its way gets a counterpart that admits no more users. A new counterpart gets the
+// permissions of its source. An existing one only loses permissions, because it may protect other
+// files, unless the job is to make two trees identical.
 
 const (
 	// ownerWrites are the mode bits that let the owner create entries in a directory. Even the
@@ -32,27 +30,24 @@ const (
 // counterpart is a directory, and the directory that receives its files.
 type counterpart struct{ source, target *dfs.FileStatus }
 
-// counterpartKey names a source directory, and the root of the archive or "" for the job's target.
-type counterpartKey struct{ dir, archive dfs.Path }
-
 // sharedCounterpart lets the concurrent files of a directory prepare its counterpart once.
 type sharedCounterpart struct {
 	lock  *host.Mutex
 	ready *counterpart
 }
 
-// counterpartOnce returns the counterpart for key, and calls prepare unless that has succeeded.
+// counterpartOnce returns the counterpart of dir, and calls prepare unless that has succeeded.
 func (t *attempt) counterpartOnce(
-	ctx context.Context, key counterpartKey, prepare func() (counterpart, error),
+	ctx context.Context, dir dfs.Path, prepare func() (counterpart, error),
 ) (counterpart, error) {
 	t.mu.Lock()
 	if t.counterparts == nil || len(t.counterparts) >= maxCounterparts {
-		t.counterparts = map[counterpartKey]*sharedCounterpart{}
+		t.counterparts = map[dfs.Path]*sharedCounterpart{}
 	}
-	if t.counterparts[key] == nil {
-		t.counterparts[key] = &sharedCounterpart{lock: host.NewMutex(t.h)}
+	if t.counterparts[dir] == nil {
+		t.counterparts[dir] = &sharedCounterpart{lock: host.NewMutex(t.h)}
 	}
-	shared := t.counterparts[key]
+	shared := t.counterparts[dir]
 	t.mu.Unlock()
 
 	if err := shared.lock.Lock(ctx); err != nil {
@@ -107,8 +102,8 @@ func (t *attempt) checkInPlace(ctx context.Context, s, made *dfs.FileStatus, dir
 	return nil
 }
 
-// expectedParent returns the ID of dir. It returns 0 if dir is nil or virtual, or if p is
-// elsewhere, as the content of an archived file is.
+// expectedParent returns the ID of dir. It returns 0 if dir is nil or virtual, or is not the parent
+// of p.
 func expectedParent(dir *dfs.FileStatus, p dfs.Path) dfs.InodeID {
 	if dir == nil || dir.ID >= snapshot.FirstDerivedID || dir.Path != p.Parent() {
 		return 0
@@ -168,8 +163,7 @@ func (t *attempt) findCounterpart(ctx context.Context, p dfs.Path, create bool) 
 
 // isUnfinished reports whether have is a new counterpart of s.
 func (t *attempt) isUnfinished(s, have *dfs.FileStatus) bool {
-	marked, _ := have.ArchivedFor()
-	return marked == 0 && have.Mode&0o1077 == modeSticky && (have.Owner == s.Owner || have.Owner == t.c.Identity().User)
+	return have.Mode&0o1077 == modeSticky && (have.Owner == s.Owner || have.Owner == t.c.Identity().User)
 }
 
 // fillable returns the directory s with the permissions that its counterpart needs.
@@ -181,7 +175,12 @@ func fillable(s *dfs.FileStatus) *dfs.FileStatus {
 
 // copyDirectory prepares the counterpart of dir, and those of its ancestors, in the job's target.
 func (t *attempt) copyDirectory(ctx context.Context, dir dfs.Path) (counterpart, error) {
-	return t.counterpartOnce(ctx, counterpartKey{dir: dir}, func() (c counterpart, err error) {
+	return t.counterpartOnce(ctx, dir, func() (c counterpart, err error) {
+		if dir.IsRoot() { // A policy's target keeps its own attributes.
+			c.target, err = t.ensureDirectory(ctx, dfs.MustPath(t.job.Spec.Target))
+			return c, err
+		}
+
 		parent, err := t.prepareParent(ctx, dir)
 		if err != nil {
 			return c, err
@@ -210,13 +209,12 @@ func (t *attempt) copyDirectory(ctx context.Context, dir dfs.Path) (counterpart,
 
 // updateCopy gives have, in the job's target, the attributes of the directory s.
 func (t *attempt) updateCopy(ctx context.Context, s, have *dfs.FileStatus) error {
-	original, _ := s.ArchivedFor()
 	switch {
 	case !have.IsDir():
 		return errTargetIsFile(have.Path)
 	case t.isUnfinished(s, have):
 		return t.copyAttributes(ctx, s, have)
-	case original == have.ID, restores(s, have): // The files return to their own directory.
+	case restores(s, have): // The files return to their own directory.
 		return nil
 	}
 
@@ -224,7 +222,8 @@ func (t *attempt) updateCopy(ctx context.Context, s, have *dfs.FileStatus) error
 	// directory to this name, or to that of its source. It must not change hands.
 	identical := t.job.Spec.Delete || t.job.Spec.Kind == job.Migrate
 	named := have.Path == dfs.MustPath(t.job.Spec.Target)
-	mayGive := have.Owner == s.Owner || isPublic(have) || (named && identical)
+	mayGive := have.Owner == s.Owner || (isPublic(have) && t.policyRun == nil) || (named && identical)
+	mayShare := t.policyRun == nil && (named || isPublic(s) || t.sharesGroup(s, have))
 	switch {
 	case (mayGive && identical) || t.protectsNothing(ctx, have):
 		return t.copyAttributes(ctx, s, have)
@@ -232,7 +231,7 @@ func (t *attempt) updateCopy(ctx context.Context, s, have *dfs.FileStatus) error
 		if err := t.giveDirectory(ctx, s, have); err != nil {
 			return err
 		}
-	case !named && have.Owner != t.c.Identity().User && !isPublic(s) && !t.sharesGroup(s, have):
+	case have.Owner != t.c.Identity().User && !mayShare:
 		return dfs.Errorf(dfs.PermissionDenied, "copy to", string(have.Path),
 			"it belongs to %q, and its source to %q: change its owner, or remove it", have.Owner, s.Owner)
 	}
@@ -268,138 +267,4 @@ func (t *attempt) giveDirectory(ctx context.Context, s, have *dfs.FileStatus) er
 		owner.Group = s.Group
 	}
 	return t.copyOwner(ctx, owner, have)
-}
-
-// archiveDirectory prepares the counterpart of dir, and those of all its ancestors, in the archive
-// at root. Without create, the result has no target if any of them is missing.
-func (t *attempt) archiveDirectory(ctx context.Context, root, dir dfs.Path, create bool) (counterpart, error) {
-	return t.counterpartOnce(ctx, counterpartKey{dir, root}, func() (c counterpart, err error) {
-		switch {
-		case !dir.IsRoot():
-			c, err = t.archiveSubdirectory(ctx, root, dir, create)
-		case create:
-			c.target, err = t.ensureDirectory(ctx, root)
-		default:
-			c.target, err = t.c.Stat(ctx, string(root))
-		}
-
-		if !create && dfs.IsKind(err, dfs.NotFound) {
-			return counterpart{}, nil
-		}
-		return c, err
-	})
-}
-
-// archiveSubdirectory implements archiveDirectory below the root. If the counterpart's name is
-// taken, as by an earlier directory of another user, the counterpart gets a unique name.
-func (t *attempt) archiveSubdirectory(ctx context.Context, root, dir dfs.Path, create bool) (c counterpart, err error) {
-	parent, err := t.archiveDirectory(ctx, root, dir.Parent(), create)
-	if err != nil || parent.target == nil {
-		return c, err
-	}
-
-	c.source, err = t.statSource(ctx, dir)
-	if err != nil {
-		return c, err
-	}
-
-	name := parent.target.Path.Join(dir.Name())
-	for _, p := range []dfs.Path{name, uniqueName(name, c.source.ID)} {
-		c.target, err = t.findCounterpart(ctx, p, create)
-		if err == nil && create {
-			err = t.checkInPlace(ctx, c.source, c.target, parent)
-		}
-		if err != nil {
-			return c, err
-		}
-		if usable, err := t.updateArchive(ctx, fillable(c.source), c.target); usable || err != nil {
-			return c, err
-		}
-	}
-
-	return c, dfs.Errorf(dfs.AlreadyExists, "archive", string(dir),
-		"%s is not a directory of %q: rename it", name, c.source.Owner)
-}
-
-// updateArchive makes have the counterpart of the directory s, or returns false if have is not
-// suitable. The counterpart names s in dfs.ArchivedXattr, which only the superuser can set.
-func (t *attempt) updateArchive(ctx context.Context, s, have *dfs.FileStatus) (usable bool, err error) {
-	marked, _ := have.ArchivedFor()
-	byOperator := marked == 0 && dfs.Identity{User: have.Owner}.Superuser(t.c.Identity().User)
-	switch {
-	case !have.IsDir():
-		return false, nil
-	case t.isUnfinished(s, have):
-		err = t.copyAttributes(ctx, s, have)
-	case marked == s.ID || have.Owner == s.Owner || (byOperator && isPublic(have)):
-		if err = t.giveDirectory(ctx, s, have); err == nil {
-			err = t.narrow(ctx, s, have)
-		}
-	case byOperator:
-		return true, t.narrow(ctx, s, have)
-	default:
-		return false, nil
-	}
-
-	if err != nil || marked == s.ID {
-		return true, err
-	}
-	return true, t.setXattr(ctx, have, dfs.ArchivedXattr, dfs.ArchiveMark(s.ID, 0))
-}
-
-// restrictArchives applies new restrictions of dir and its ancestors to the files that policies
-// have already archived. A failure is counted, so that the next policy run visits dir again.
-func (t *attempt) restrictArchives(ctx context.Context, dir dfs.Path) {
-	for _, p := range t.policies {
-		root, err := job.RootOf(p.Pattern)
-		if err != nil || p.MoveTo == "" || !job.MayContain(root, dir) {
-			continue
-		}
-
-		if _, err := t.archiveDirectory(ctx, dfs.MustPath(p.MoveTo), dir, false); err != nil {
-			t.warn(fmt.Sprintf("cannot check the permissions of the archive of %s: %v", dir, err))
-			t.mu.Lock()
-			t.counts.Failed++
-			t.mu.Unlock()
-		}
-	}
-}
-
-// restrictRenamed applies the restrictions of the directories above a stub to its content, if a
-// rename has hidden that from restrictArchives. It restricts a directory's counterpart if the
-// content is below one, and otherwise the content itself.
-func (t *attempt) restrictRenamed(ctx context.Context, stub, content *dfs.FileStatus) error {
-	if strings.HasSuffix(string(content.Path.Parent()), string(stub.Path.Parent())) {
-		return nil
-	}
-
-	counterparts := map[dfs.InodeID]*dfs.FileStatus{}
-	for dir := content.Path.Parent(); !dir.IsRoot(); dir = dir.Parent() {
-		s, err := t.statSource(ctx, dir)
-		if err != nil {
-			return err
-		}
-		original, _ := s.ArchivedFor()
-		counterparts[original] = new(*s)
-	}
-
-	own := permissionsOf(content)
-	want := own.within(own)
-	for dir := stub.Path.Parent(); !dir.Contains(content.Path); dir = dir.Parent() {
-		s, err := t.statSource(ctx, dir)
-		if err != nil {
-			return err
-		}
-
-		if have := counterparts[s.ID]; have == nil {
-			want = want.within(permissionsOf(s).searchers())
-		} else if err := t.narrow(ctx, s, have); err != nil {
-			return err
-		}
-	}
-
-	if want.equal(own.within(own)) {
-		return nil
-	}
-	return t.setPermissions(ctx, new(*content), want)
 }

@@ -2,55 +2,35 @@ package executor
 
 import (
 	"context"
+	"slices"
+	"time"
+
+	gproto "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // enforce applies the policies to one file. For replicas it only sets the file's minimum
-// replication; the master then creates them. If a file must be unpinned or persisted before it can
-// be freed, the next policy run frees it. For an archived file, all actions except expiry apply to
-// the archived content.
+// replication; the master then creates them. If a file must be persisted before it can be freed or
+// moved, the next policy run does that.
 func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	name := s
-	chain, err := jobclient.For(t.c).Archived(ctx, s, t.statOptions()...)
-	if err != nil {
-		return outcome{}, err
-	}
-	if len(chain) > 0 {
-		s = chain[len(chain)-1]
-	}
-
-	want := job.Decide(t.policies, job.PolicyStatus(name, chain), t.h.Now())
+	want := job.Decide(t.policies, s, t.h.Now())
 	if want.GetExpire() {
-		err := t.remove(ctx, name, chain, client.RemoveOptions{FileOnly: true, Only: name.File()})
-		if dfs.IsKind(err, dfs.Stale) { // The file has changed, so the next run evaluates it again.
-			return outcome{unchanged: true}, nil
-		}
-		return outcome{}, err
-	}
-
-	if len(chain) > 0 && !s.Moved() {
-		if err := t.restrictRenamed(ctx, name, s); err != nil {
-			return outcome{}, err
-		}
+		return unlessStale(outcome{}, t.removeVersion(ctx, s))
 	}
 
 	done := outcome{unchanged: true}
-	set := client.Attributes{Only: s.ID}
-	if want.Pin != nil && *want.Pin != s.Pinned {
-		set.Pinned = want.Pin
-	}
-
-	if least := job.CapReplicas(want.GetReplicas(), s.ReplicationMax); want.Replicas != nil &&
-		least != s.ReplicationMin {
-		set.ReplicationMin = &least
-	}
-
-	if set.Pinned != nil || set.ReplicationMin != nil {
-		if err := t.c.SetAttr(ctx, string(s.Path), set); err != nil {
+	pinned := s.OwnPin() || want.GetPin()
+	replicas := max(s.OwnReplicationMin(), job.CapReplicas(want.GetReplicas(), s.ReplicationMax))
+	if pinned != s.Pinned || replicas != s.ReplicationMin {
+		var err error
+		s, err = jobclient.For(t.c).SetPolicySettings(ctx, s, want.GetPin(), want.GetReplicas())
+		if err != nil {
 			return outcome{}, err
 		}
 		done.unchanged = false
@@ -60,13 +40,13 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		return persist(t, ctx, s)
 	}
 
-	if want.MoveTo != "" && movable(name) {
+	if want.MoveTo != "" && movable(s) {
 		needed, err := t.snapshotNeeds(ctx, s)
 		if err != nil {
 			return outcome{}, err
 		}
 		if !needed {
-			return archive(t, ctx, s, dfs.MustPath(want.MoveTo))
+			return unlessStale(moveOne(t.moverTo(want.MoveTo), ctx, s))
 		}
 	}
 
@@ -74,10 +54,19 @@ func enforce(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		if cached, err := t.mayBeCached(ctx, s); err != nil || !cached {
 			return done, err
 		}
-		_, err = t.c.Free(ctx, string(s.Path), client.FreeOptions{})
+		_, err := t.c.Free(ctx, string(s.Path), client.FreeOptions{})
 		return outcome{}, err
 	}
 	return done, nil
+}
+
+// unlessStale returns its arguments, unless err means that the file has changed. The next policy
+// run evaluates such a file again.
+func unlessStale(done outcome, err error) (outcome, error) {
+	if dfs.IsKind(err, dfs.Stale) {
+		return outcome{unchanged: true}, nil
+	}
+	return done, err
 }
 
 // mayBeCached reports whether a worker has a block of s, or did not answer. It locates the blocks,
@@ -90,8 +79,69 @@ func (t *attempt) mayBeCached(ctx context.Context, s *dfs.FileStatus) (bool, err
 	return len(holders) > 0, err
 }
 
-// movable reports whether s can be archived, that is, moved to another under store and replaced by
-// a symbolic link.
-func movable(s *dfs.FileStatus) bool {
-	return s.Completed && s.Symlink() == "" && s.Special() == ""
+// movable reports whether a policy can move s.
+func movable(s *dfs.FileStatus) bool { return s.Completed && s.Type == dfs.TypeFile }
+
+// moverTo returns the attempt with which a policy run moves files below target. It acts as a move
+// job from the root to target, except that it replaces no other file and gives no directory to
+// another user. A policy runs unattended, and the same path can match again years later.
+func (t *attempt) moverTo(target string) *attempt {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if t.movers == nil {
+		t.movers = map[string]*attempt{}
+	}
+
+	if t.movers[target] == nil {
+		move := gproto.CloneOf(t.job)
+		move.Spec = &proto.JobSpec{Kind: job.Move, Paths: []string{string(dfs.Root)}, Target: target, NoReplace: true}
+		t.movers[target] = &attempt{
+			h: t.h, c: t.c, superuser: t.superuser, job: move, task: t.task, limiter: t.limiter, policyRun: t,
+		}
+	}
+	return t.movers[target]
+}
+
+// dropOutdatedCopy removes the copy that a policy has just made of s, if s has been overwritten
+// since. That copy would keep the policy from moving the new content.
+func (t *attempt) dropOutdatedCopy(ctx context.Context, s, copied *dfs.FileStatus) {
+	// If the path has another inode, a concurrent attempt may have moved s to this copy.
+	now, err := t.c.Stat(ctx, string(s.Path), noSync())
+	if err == nil && now.ID == s.ID && now.Version != s.Version {
+		// After a failure, the next run reports the copy.
+		_ = t.removeVersion(ctx, copied)
+	}
+}
+
+// unneededTrees returns the function with which a policy run skips directories below root, or nil
+// if the task must visit all files.
+func (t *attempt) unneededTrees(ctx context.Context, root *proto.JobRoot) func(dfs.Path) (bool, error) {
+	since := t.job.Spec.Since
+	if t.job.Spec.Kind != job.Enforce || (since == 0 && !root.Unmatched) {
+		return nil
+	}
+
+	return func(dir dfs.Path) (bool, error) {
+		u, err := admin.For(t.c).KnownUsage(ctx, dir)
+		switch {
+		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.NotDirectory):
+			return true, nil
+		case err != nil:
+			return false, err
+		case root.Unmatched && (u.PolicySettings == 0 || t.matchesPattern(dir)):
+			return true, nil
+		}
+		return since != 0 && !job.MayNeedEnforcing(t.policies, u, time.Unix(0, since), t.h.Now()), nil
+	}
+}
+
+// selects reports whether the entry s, which the walk of root has met, is part of the job.
+func (t *attempt) selects(root *proto.JobRoot, s *dfs.FileStatus) bool {
+	return !root.Unmatched || ((s.PinnedByPolicy || s.PolicyReplicas > 0) && !t.matchesPattern(s.Path))
+}
+
+// matchesPattern reports whether a policy run reaches p through the pattern of a policy.
+func (t *attempt) matchesPattern(p dfs.Path) bool {
+	return slices.ContainsFunc(t.job.Roots, func(r *proto.JobRoot) bool { return !r.Unmatched && job.Includes(r, p) })
 }

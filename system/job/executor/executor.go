@@ -11,7 +11,7 @@
 //     is unchanged.
 //   - A copy job deletes from its target only paths that the source's under store has just reported
 //     as missing.
-//   - Jobs never replace or remove the content of an archived file while its symbolic link exists.
+//   - A policy that moves a file never replaces a file with other content.
 //
 // # Attempts
 //

@@ -91,23 +91,19 @@ func TryTask(
 	return t.run(ctx)
 }
 
-// Archive archives the version of a file described by s.
-func Archive(ctx context.Context, c *client.Client, s *dfs.FileStatus, root dfs.Path) error {
+// Enforce applies a policy to the version of a file that s describes.
+func Enforce(ctx context.Context, c *client.Client, s *dfs.FileStatus, p *proto.Policy) error {
 	t := &attempt{
-		h: host.NewReal(), c: c, superuser: c,
-		job: &proto.Job{Spec: &proto.JobSpec{Kind: "policy"}, Owner: &proto.Identity{User: "root"}},
+		h: host.NewReal(), c: c, superuser: c, policies: []*proto.Policy{p},
+		job: &proto.Job{Spec: &proto.JobSpec{Kind: job.Enforce}},
 	}
-	_, err := archive(t, ctx, s, root)
+	_, err := enforce(t, ctx, s)
 	return err
 }
 
-// RemoveMoved is the last step of moving the file s to copied.
-func RemoveMoved(ctx context.Context, c *client.Client, s, copied *dfs.FileStatus) error {
-	t := &attempt{
-		h: host.NewReal(), c: c, superuser: c,
-		job: &proto.Job{Spec: &proto.JobSpec{Kind: job.Move}, Owner: &proto.Identity{User: "root"}},
-	}
-	return t.removeMoved(ctx, s, s, copied, copied.Path)
+// RemoveMoved is the last step of moving the file s.
+func RemoveMoved(ctx context.Context, c *client.Client, s *dfs.FileStatus) error {
+	return (&attempt{c: c}).removeVersion(ctx, s)
 }
 
 // noSleepHost is a host whose Sleep returns immediately.

@@ -53,73 +53,44 @@ func (f tenants) chmod(p string, mode uint32) {
 	f.ok(f.root.SetAttr(f.Context(), p, client.Attributes{Mode: &mode}))
 }
 
-// private checks that ann can read the file p, and that eve cannot, not even at its archived path.
+// private checks that ann can read the file p, and that eve cannot.
 func (f tenants) private(p string) {
 	f.Helper()
-	s, err := f.ann.Resolve(f.Context(), p)
+	_, err := f.ann.ReadFile(f.Context(), p)
 	f.ok(err)
-	_, err = f.ann.ReadFile(f.Context(), p)
-	f.ok(err)
-	if _, err := f.eve.ReadFile(f.Context(), string(s.Path)); !dfs.IsKind(err, dfs.PermissionDenied) {
-		f.Errorf("eve reads %s: %v", s.Path, err)
+	if _, err := f.eve.ReadFile(f.Context(), p); !dfs.IsKind(err, dfs.PermissionDenied) {
+		f.Errorf("eve reads %s: %v", p, err)
 	}
 }
 
-// TestArchiveStaysPrivate checks that no change of directories opens an archived file.
-func TestArchiveStaysPrivate(t *testing.T) { testenv.Virtual(t, testArchiveStaysPrivate) }
+// TestPolicyMoveStaysPrivate checks that a policy's move gives no user access to a file.
+func TestPolicyMoveStaysPrivate(t *testing.T) { testenv.Virtual(t, testPolicyMoveStaysPrivate) }
 
-func testArchiveStaysPrivate(t *testing.T) {
+func testPolicyMoveStaysPrivate(t *testing.T) {
 	f := newTenants(t)
 	ctx := t.Context()
-	write(t, f.ann, "/hot/closed/old", "/hot/above/policy/f", "/hot/restored/f")
-	f.done(archiving(ctx, f.root))
+	write(t, f.ann, "/hot/closed/old", "/hot/reused/f")
+	f.done(tiering(ctx, f.root))
 
-	// One counterpart is out of date, and eve has created another.
-	write(t, f.ann, "/hot/closed/new", "/hot/planted/f")
+	// The counterpart of a directory is out of date.
+	write(t, f.ann, "/hot/closed/new")
 	f.chmod("/hot/closed", 0o700)
+	f.done(tiering(ctx, f.root))
+	f.private("/cold/hot/closed/new")
+
+	// eve has created one counterpart, and has taken the name of the source of another.
+	write(t, f.ann, "/hot/planted/f")
 	f.chmod("/hot/planted", 0o700)
-	f.ok(f.eve.Mkdir(ctx, "/cold/hot/planted"))
-	f.done(archiving(ctx, f.root))
-	f.private("/hot/closed/new")
+	f.ok(f.eve.Mkdir(ctx, "/cold/hot/planted"), f.ann.Remove(ctx, "/hot/reused", client.RemoveOptions{}))
+	write(t, f.eve, "/hot/reused/bait")
+
+	if r := tiering(ctx, f.root); r.Counts.Failed != 2 {
+		t.Errorf("want both files refused: %v", r)
+	}
 	f.private("/hot/planted/f")
-
-	// A stub moves into a private directory, and a directory is renamed and then closed.
-	write(t, f.ann, "/hot/open/f", "/hot/before/f")
-	f.done(archiving(ctx, f.root))
-	f.ok(f.ann.Rename(ctx, "/hot/open/f", "/hot/closed/f"), f.ann.Rename(ctx, "/hot/before", "/hot/after"))
-	f.chmod("/hot/after", 0o700)
-	f.done(archiving(ctx, f.root))
-	f.private("/hot/closed/f")
-	f.private("/hot/after/f")
-
-	// eve takes the name of ann's directory, and then points her own stub at ann's content.
-	f.ok(f.eve.Rename(ctx, "/hot/closed", "/hot/renamed"))
-	write(t, f.eve, "/hot/closed/bait", "/hot/own/old")
-	f.done(archiving(ctx, f.root))
-	f.private("/hot/renamed/old")
-	f.ok(f.eve.Rename(ctx, "/cold/hot/own", "/cold/own"), f.eve.Rename(ctx, "/cold/hot/closed", "/cold/hot/own"))
-	if s, err := jobclient.For(f.root).Content(ctx, stat(t, f.root, "/hot/own/old")); err == nil {
-		t.Errorf("jobs follow eve's stub to a file of %s", s.Owner)
+	if s := stat(t, f.root, "/cold/hot/reused"); s.Owner != "ann" {
+		t.Errorf("the directory of ann's moved file now belongs to %s", s.Owner)
 	}
-
-	// A directory above the policy's path gets an ACL, when nothing is left to archive.
-	f.ok(f.ann.SetXattr(ctx, "/hot/above", dfs.ACLXattr,
-		[]byte("user::rwx,user:eve:---,group::r-x,mask::r-x,other::r-x"), client.XattrAny))
-	f.done(executor.TryTask(ctx, f.root,
-		&proto.Job{Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: "/hot/above/policy"}}},
-		&proto.JobTask{Action: proto.JobAction_JOB_LIST, Range: &proto.JobRange{}},
-		&proto.Policy{Pattern: "/hot/above/policy", MoveTo: "/cold"}))
-	f.private("/hot/above/policy/f")
-
-	err := f.ann.SetAttr(ctx, "/hot/restored/f", client.Attributes{Mode: new(uint32(0o600))})
-	if !dfs.IsKind(err, dfs.UnsupportedFeature) {
-		t.Errorf("a chmod of a stub, which would protect nothing: %v", err)
-	}
-
-	f.chmod("/hot/restored", 0o700)
-	f.done(work(t, f.root,
-		&proto.JobSpec{Kind: job.Move, Paths: []string{"/cold/hot/restored"}, Target: "/hot/restored"}))
-	f.private("/hot/restored/f")
 }
 
 // TestCopiesStayPrivate checks that a copy gains no readers from its directory, its creator's group

@@ -64,7 +64,8 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 			break
 		}
 
-		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, prefetcher: next, skip: t.skipper(ctx)}, kind, after, add)
+		err = t.listRoot(&walk{ctx: ctx, c: t.c, root: root, prefetcher: next, skip: t.skipper(ctx, root)}, kind,
+			after, add)
 		if errors.Is(err, errEnough) {
 			break
 		}
@@ -109,16 +110,6 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 		w.opts = []client.StatOption{noSync()}
 	}
 
-	if unchanged := w.skip; kind.Name == job.Enforce {
-		w.skip = func(dir dfs.Path) (bool, error) {
-			t.restrictArchives(ctx, dir) // A directory can change while none of its files does.
-			if unchanged == nil {
-				return false, nil
-			}
-			return unchanged(dir)
-		}
-	}
-
 	w.beforePage = func() error { return t.limiter.take(ctx, 0, 1) }
 	w.denied = func(dir dfs.Path, err error) { t.record(&dfs.FileStatus{Path: dir}, outcome{}, err) }
 
@@ -139,11 +130,11 @@ func (t *attempt) listRoot(w *walk, kind job.Kind, after dfs.Path, add func(*dfs
 			if err := t.syncTarget(ctx, s); err != nil {
 				return err
 			}
-		case named && !kind.System && kind.Name != job.Remove && s.Symlink() != "" && !s.Moved():
+		case named && !kind.System && kind.Name != job.Remove && s.Symlink() != "":
 			t.warn(fmt.Sprintf("%s is a symbolic link, which jobs do not follow: name %s", s.Path, s.Symlink()))
 		}
 
-		if (!s.IsDir() || kind.Directories) && add(s) {
+		if (!s.IsDir() || kind.Directories) && t.selects(root, s) && add(s) {
 			return errEnough
 		}
 		return nil

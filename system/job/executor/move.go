@@ -21,30 +21,25 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	}
 
 	target := job.TargetOf(t.job.Spec, s.Path)
-	if err := t.checkMovable(ctx, s, target); err != nil {
-		return outcome{}, err
-	}
 	if err := t.rename(ctx, s, target); !dfs.IsKind(err, dfs.CrossMount) {
 		return outcome{}, err
 	}
 
-	from, err := jobclient.For(t.c).Content(ctx, s)
-	if err != nil {
-		return outcome{}, err
-	}
-
-	done, err := t.copyVerified(ctx, s.Path, from)
+	done, err := copyOne(t, ctx, s)
 	if err != nil {
 		return done, err
 	}
 
-	copied, err := t.persistedCopy(ctx, from, target, done.unchanged)
+	copied, err := t.persistedCopy(ctx, s, target, done.unchanged)
 	if err != nil {
 		return done, err
 	}
 
-	if err = t.checkUnchanged(ctx, from, target); err == nil {
-		err = t.removeMoved(ctx, s, from, copied, target)
+	if err = t.checkUnchanged(ctx, s, target); err == nil {
+		err = t.removeVersion(ctx, s)
+	}
+	if dfs.IsKind(err, dfs.Stale) && t.policyRun != nil && !done.unchanged {
+		t.dropOutdatedCopy(ctx, s, copied)
 	}
 	if dfs.IsKind(err, dfs.NotFound) {
 		err = nil
@@ -52,20 +47,6 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 
 	done.unchanged = false
 	return done, err
-}
-
-// checkMovable returns an error if s is the content of an archived file. The exception is a move
-// back onto that file's own symbolic link, which restores the file.
-func (t *attempt) checkMovable(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {
-	kept := checkNotArchived("move", s)
-	if kept == nil {
-		return nil
-	}
-	link, err := t.c.Stat(ctx, string(target))
-	if _, own := s.ArchivedFor(); dfs.IsKind(err, dfs.NotFound) || (err == nil && link.ID != own) {
-		return kept
-	}
-	return err
 }
 
 // rename renames a file, replacing the target if allowed. It returns CrossMount if the file must be
@@ -89,15 +70,10 @@ func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path
 		return err
 	}
 
-	have, err := t.c.Stat(ctx, string(target))
-	if err != nil && !dfs.IsKind(err, dfs.NotFound) {
-		return err
-	}
-
-	if err == nil && (s.Symlink() != "" || have.Moved() || checkNotArchived("move to", have) != nil) {
-		// Return CrossMount so that the caller copies the file instead; the copy code handles links
-		// and archived files.
-		return dfs.Errorf(dfs.CrossMount, "move to", string(target), "it involves a link or archived content")
+	if s.Symlink() != "" || t.job.Spec.NoReplace {
+		// Return CrossMount so that the caller copies the file instead. The copy code checks what a
+		// link would replace, and recognizes an interrupted copy.
+		return dfs.Errorf(dfs.CrossMount, "move to", string(target), "the target must be examined")
 	}
 	return t.renameInto(ctx, dir, source, target, false)
 }
@@ -122,41 +98,19 @@ func (t *attempt) persistedCopy(
 	ctx context.Context, s *dfs.FileStatus, target dfs.Path, former bool,
 ) (*dfs.FileStatus, error) {
 	have, err := t.c.Stat(ctx, string(target))
-	if err == nil {
-		have, err = jobclient.For(t.c).Content(ctx, have)
-	}
-
 	switch {
 	case err != nil || s.Symlink() != "":
 	case have.Persist != dfs.Persisted:
 		err = dfs.Errorf(dfs.Unavailable, "move", string(s.Path), "its copy %s is not in the under store yet", target)
-	case former && have.Path == target:
-		// If the copy has been archived, its path differs from target; leave it unchanged.
+	case former:
 		err = t.copyAttributes(ctx, s, new(*have))
 	}
 	return have, err
 }
 
-// removeMoved removes the source s of a move after it has been copied. If s is an archived file,
-// its content is removed too, unless that content is itself the move's target.
-func (t *attempt) removeMoved(ctx context.Context, s, content, copied *dfs.FileStatus, target dfs.Path) error {
-	chain, err := jobclient.For(t.c).Archived(ctx, s)
-	if err != nil {
-		return err
-	}
-
-	if n := len(chain); n > 0 && !chain[n-1].Moved() && chain[n-1].File() != content.File() {
-		return dfs.Errorf(dfs.Stale, "move", string(s.Path), "it changed while it was copied")
-	}
-
-	how := client.RemoveOptions{FileOnly: true, Only: s.File()}
-	if copied.ID != content.ID {
-		return t.remove(ctx, s, chain, how)
-	}
-	if err := t.c.Remove(ctx, string(s.Path), how); err != nil || len(chain) == 0 {
-		return err
-	}
-	return t.unmark(ctx, target)
+// removeVersion removes the file s. It returns Stale if its path has another file or version.
+func (t *attempt) removeVersion(ctx context.Context, s *dfs.FileStatus) error {
+	return t.c.Remove(ctx, string(s.Path), client.RemoveOptions{FileOnly: true, Only: s.File()})
 }
 
 // checkUnchanged syncs the metadata of s with the under store, and returns an error if s has
@@ -168,7 +122,7 @@ func (t *attempt) checkUnchanged(ctx context.Context, s *dfs.FileStatus, target 
 		return err
 	}
 	if now.File() == s.File() && now.Fingerprint == s.Fingerprint {
-		if !now.SamePermissions(s) || now.Pinned != s.Pinned {
+		if !now.SamePermissions(s) || now.OwnPin() != s.OwnPin() {
 			return t.errChanged(s.Path)
 		}
 		return nil

@@ -52,17 +52,6 @@ func isPublic(s *dfs.FileStatus) bool {
 	return permissionsOf(s).everyone()&want == want
 }
 
-// searchers returns permissions that give everything to the users who may search a directory with
-// the permissions p, and nothing to the others.
-func (p permissions) searchers() permissions {
-	p.mode = (p.mode & 0o111) * 7
-	p.acl = slices.Clone(p.acl)
-	for i, e := range p.acl {
-		p.acl[i].Perm = (e.Perm & 1) * 7
-	}
-	return p
-}
-
 // named returns the entries of the users and groups that p mentions, limited by the mask.
 func (p permissions) named() (all dfs.ACL) {
 	mask := p.mode >> 3 & 7

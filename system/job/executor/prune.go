@@ -21,9 +21,6 @@ var fresh = client.WithSyncInterval(0)
 // copy from the under store, not from workers. A missing copy is a NotFound error.
 func (t *attempt) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.Path) (bool, error) {
 	have, err := t.c.Stat(ctx, string(copied), fresh)
-	if err == nil {
-		have, err = jobclient.For(t.c).Content(ctx, have, fresh)
-	}
 	if err != nil || have.Length != s.Length {
 		return false, err
 	}
@@ -267,11 +264,6 @@ func (p *pruning) tree(dir *dfs.FileStatus) error {
 // with a warning.
 func (p *pruning) remove(e *dfs.FileStatus) error {
 	t := p.t
-	if checkNotArchived("remove", e) != nil {
-		t.warn(string(e.Path) + " was skipped: it holds the content of an archived file")
-		return nil
-	}
-
 	if t.job.Spec.DryRun {
 		t.plan("remove", e.Path)
 	} else {
@@ -280,22 +272,10 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 			how = client.RemoveOptions{DirectoryOnly: true}
 		}
 
-		err := t.withRetries(p.ctx, func() error {
-			chain, err := jobclient.For(t.c).Archived(p.ctx, e)
-			if err == nil {
-				err = t.checkNotInSource(e, chain)
-			}
-			if err != nil {
-				return err
-			}
-			return t.remove(p.ctx, e, chain, how)
-		})
+		err := t.withRetries(p.ctx, func() error { return t.c.Remove(p.ctx, string(e.Path), how) })
 
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
-			return nil
-		case dfs.IsKind(err, dfs.AlreadyExists):
-			t.warn(string(e.Path) + " was skipped: " + dfs.DetailOf(err))
 			return nil
 		case dfs.IsKind(err, dfs.Stale), dfs.IsKind(err, dfs.NotEmpty):
 			t.warn(string(e.Path) + " was skipped: it was written concurrently, or is not empty")

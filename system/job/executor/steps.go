@@ -118,9 +118,9 @@ func (t *attempt) step(ctx context.Context, root *proto.JobRoot, at *proto.JobRa
 
 // skipper returns the function with which the job's walks skip directories, or nil if they must
 // visit all files.
-func (t *attempt) skipper(ctx context.Context) func(dfs.Path) (bool, error) {
+func (t *attempt) skipper(ctx context.Context, root *proto.JobRoot) func(dfs.Path) (bool, error) {
 	if !needsOnlyKnownFiles(t.job.Spec.Kind) {
-		return t.unchangedSince(ctx)
+		return t.unneededTrees(ctx, root)
 	}
 
 	// Listing a directory for the first time would load it from the under store. The leader has no
@@ -128,20 +128,5 @@ func (t *attempt) skipper(ctx context.Context) func(dfs.Path) (bool, error) {
 	return func(dir dfs.Path) (bool, error) {
 		u, err := admin.For(t.c).KnownUsage(ctx, dir)
 		return err == nil && u.Files == 0, nil
-	}
-}
-
-// unchangedSince returns the function with which a policy run skips directories, or nil if the task
-// must visit all files.
-func (t *attempt) unchangedSince(ctx context.Context) func(dfs.Path) (bool, error) {
-	if t.job.Spec.Kind != job.Enforce || t.job.Spec.Since == 0 {
-		return nil
-	}
-	return func(dir dfs.Path) (bool, error) {
-		u, err := admin.For(t.c).KnownUsage(ctx, dir)
-		if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
-			return true, nil
-		}
-		return err == nil && !job.MayNeedEnforcing(t.policies, u, time.Unix(0, t.job.Spec.Since), t.h.Now()), err
 	}
 }

@@ -259,6 +259,8 @@ func (d *decoder) fields(n *Inode) {
 	n.Writer = d.principal(hasWriter, "")
 	n.Mover = d.principal(hasMover, "")
 	n.Expected = d.principal(hasExpected, "")
+	n.PinnedByPolicy = d.mask&hasPinnedByPolicy != 0
+	n.PolicyReplicas = d.int32(hasPolicyReplicas)
 }
 
 // internLimit is the maximum number of interned strings.

@@ -61,6 +61,8 @@ const (
 	hasOwnMarker                    // flag only
 	hasMover                        // string
 	hasExpected                     // string
+	hasPinnedByPolicy               // flag only
+	hasPolicyReplicas               // varint
 	knownBits           = 1<<iota - 1
 )
 
@@ -144,6 +146,8 @@ func maskOf(n *Inode) uint64 {
 	set(hasOwnMarker, n.OwnMarker)
 	set(hasMover, n.Mover != "")
 	set(hasExpected, n.Expected != "")
+	set(hasPinnedByPolicy, n.PinnedByPolicy)
+	set(hasPolicyReplicas, n.PolicyReplicas != 0)
 	set(hasXattr, len(n.Xattr) > 0)
 	set(hasChangeTime, !n.ChangeTime.IsZero())
 	set(hasChangeNanos, n.ChangeTime.Nanosecond() != 0)
@@ -261,6 +265,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasWriter, n.Writer)
 	e.string(hasMover, n.Mover)
 	e.string(hasExpected, n.Expected)
+	e.int(hasPolicyReplicas, int64(n.PolicyReplicas))
 	return e.buf
 }
 

@@ -107,6 +107,8 @@ type Inode struct {
 	StorageClass string
 
 	ReplicationMin     int32
+	PolicyReplicas     int32 // the part of ReplicationMin that a policy has added
+	PinnedByPolicy     bool  // Pinned is set only because a policy asks for it
 	ReplicationMax     int32
 	ReplicationDurable int32
 	Xattr              map[string][]byte

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -46,16 +45,13 @@ func TestSharedMountsFollowTheMasters(t *testing.T) {
 	testenv.NeedFUSE(t)
 	const member = attackerUID - 1
 	f := startTLS(t)
-	for _, dir := range []string{"/team", "/hot"} {
+	for _, dir := range []string{"/team"} {
 		f.ok(f.root.Mkdir(f.ctx, dir, client.WithMode(0o750)))
 	}
-	for path, mode := range map[string]uint32{"/file": 0o640, "/team/f": 0o644, "/archived": 0o644} {
+	for path, mode := range map[string]uint32{"/file": 0o640, "/team/f": 0o644} {
 		f.ok(f.root.WriteFile(f.ctx, path, []byte("data"), client.WithMode(mode)))
 	}
 
-	f.ok(f.root.Symlink(f.ctx, "/archived", "/hot/stub", client.WithWriteType(dfs.WriteMustCache)))
-	stub := f.status(f.root, "/hot/stub").ID
-	f.ok(f.root.SetXattr(f.ctx, "/archived", dfs.ArchivedXattr, dfs.ArchiveMark(stub, stub), client.XattrAny))
 	user, _ := transport.Account(attackerUID)
 	f.mustRun("auth", "group", "rm", "root", user)
 
@@ -67,10 +63,6 @@ func TestSharedMountsFollowTheMasters(t *testing.T) {
 	f.wantAccess(true, member, "ls", dataset+"/team")
 	f.wantAccess(false, attackerUID, "ls", dataset+"/team")
 	f.wantAccess(false, attackerUID, "cat", f.unflushed(general+"/team/dirty"))
-
-	f.wantAccess(true, member, "cat", general+"/archived", dataset+"/archived")
-	f.mustRun("fs", "chmod", "700", "/hot")
-	f.wantAccess(false, member, "cat", general+"/archived", dataset+"/archived")
 }
 
 // TestOutageGrantsNoAccess checks that a removed user cannot open a file with unflushed writes

@@ -269,7 +269,6 @@ func hostileChunks() map[string][]byte {
 		"repository":      at(KeyOf(ufs.SnapshotRepository + "/copies")),
 		"truncated":       at("\x00a")[:20],
 		"duplicate":       encode(0, record{"\x00a", file(1)}, record{"\x00a", file(2)}),
-		"outside object":  with(&proto.ManifestEntry{Object: "../secret"}),
 		"no fingerprint":  with(&proto.ManifestEntry{Length: 1}),
 		"negative length": with(file(-1)),
 		"device":          with(&proto.ManifestEntry{Type: proto.FileType_FILE_TYPE_SPECIAL}),
@@ -344,7 +343,6 @@ func FuzzDecode(f *testing.F) {
 			}
 
 			s.ok(ufs.CheckPath("fuzz", e.Path))
-			s.ok(ufs.CheckPath("fuzz", e.Object))
 			if found, err := tree.Get(t.Context(), e.Path); found == nil {
 				t.Fatalf("Get(%q): %v", e.Path, err)
 			}

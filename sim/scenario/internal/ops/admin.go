@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
@@ -70,6 +71,70 @@ func mirror(ctx context.Context, u *user.User) error {
 		func() error { return u.CheckAbsent(ctx, extra.Name) },
 		func() error { return u.ReadAndCheck(ctx, to+"/f", f) },
 	)
+}
+
+// pinByPolicy adds a policy that pins two files, of which the user has pinned one, and removes it
+// again. Only the user's pin may remain.
+func pinByPolicy(ctx context.Context, u *user.User) error {
+	dir := u.Scratch()
+	own, other := string(dir.Join("own")), string(dir.Join("other"))
+	policy := &proto.Policy{Name: dir.Name(), Pattern: string(dir), Pin: new(true)}
+	operator := admin.For(u.Client)
+
+	create := func(p string) func() error {
+		return func() error {
+			_, err := u.Client.CreateEmpty(ctx, p, client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
+			return err
+		}
+	}
+
+	check := func(p string, want bool) func() error {
+		return func() error {
+			s, err := u.Client.Stat(ctx, p)
+			// After a fault, an executor that has lost its task may still apply an old policy.
+			if err == nil && s.Pinned != want && (want || u.Run.FaultFree()) {
+				u.Run.Violations.Report("acknowledged", "client %d: %s has pinned=%v after a policy run",
+					u.ID, p, s.Pinned)
+			}
+			return err
+		}
+	}
+
+	remove := func() error {
+		if _, err := operator.RemovePolicy(ctx, policy.Name); !dfs.IsKind(err, dfs.NotFound) {
+			return err
+		}
+		return nil // The call was retried.
+	}
+	run := func() error { return runPolicies(ctx, u) }
+
+	return u.RunSteps("policy", dir,
+		create(own), create(other),
+		func() error { return u.Client.Pin(ctx, own) },
+		func() error { _, err := operator.PutPolicy(ctx, policy, ""); return err },
+		run, check(other, true),
+		remove, run, check(other, false), check(own, true),
+	)
+}
+
+// runPolicies waits for a policy run that began after the call. It returns Unavailable if that run
+// fails.
+func runPolicies(ctx context.Context, u *user.User) error {
+	var j *proto.Job
+	for range 2 { // The first run may have been in progress.
+		set, err := admin.For(u.Client).RunPolicies(ctx)
+		if err == nil {
+			j, err = awaitJob(ctx, u, &proto.Job{Id: set.Job})
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	if j.State != proto.JobState_JOB_DONE {
+		return dfs.Errorf(dfs.Unavailable, "run policies", "", "the job ended in state %v: %s", j.State, j.Reason)
+	}
+	return nil
 }
 
 // runJob submits a job, sometimes pauses it, and waits for it to finish. It returns Unavailable if

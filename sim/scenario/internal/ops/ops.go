@@ -52,6 +52,7 @@ var ByName = map[string]Operation{
 	"lock":               lock,
 	"migrate":            migrate,
 	"mirror":             mirror,
+	"policy":             pinByPolicy,
 	"mkdir":              mkdir,
 	"mount":              mount,
 	"movedir":            moveDir,

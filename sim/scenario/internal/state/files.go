@@ -45,7 +45,7 @@ func (r *State) HottestReplicas() (n int) {
 }
 
 // MovedTables returns the number of table files (see Scenario.Tables) that a policy has moved to
-// their archive path in the under store.
+// their new path in the under store.
 func (r *State) MovedTables() (n int) {
 	for _, p := range r.Spec.Policies {
 		for i := 0; p.MoveTo != "" && i < r.Spec.Tables.Count; i++ {
@@ -53,7 +53,7 @@ func (r *State) MovedTables() (n int) {
 			if _, err := r.Cluster.Store.Peek(string(from[1:])); err == nil {
 				continue
 			}
-			if e, err := r.Cluster.Store.Peek(string(job.ArchivePath(p.MoveTo, from)[1:])); err == nil &&
+			if e, err := r.Cluster.Store.Peek(string(job.MovedPath(p.MoveTo, from)[1:])); err == nil &&
 				e.Size == int64(r.Spec.Tables.Size) {
 				n++
 			}

@@ -12,7 +12,7 @@ import (
 
 // lastSteps lists the steps after which only an audit can follow.
 var lastSteps = []step{
-	(*trial).squat, (*trial).squat, (*trial).persistLate, (*trial).runJob, (*trial).archive,
+	(*trial).squat, (*trial).squat, (*trial).persistLate, (*trial).runJob, (*trial).moveByPolicy,
 }
 
 // exploit lets a user who may have taken the name of another's entry try to profit from that.
@@ -98,9 +98,10 @@ func (t *trial) runJob(who posix.User, p string) {
 	t.sleep(2 * time.Second)
 }
 
-// archive lets a policy move a directory's files to another store, where they must be as private.
-func (t *trial) archive(_ posix.User, p string) {
-	policy := &proto.Policy{Name: t.mount[1:], Pattern: t.mount + posix.Parent(p), MoveTo: t.mount + "-archive"}
+// moveByPolicy lets a policy move a directory's files to another store, where they must be as
+// private.
+func (t *trial) moveByPolicy(_ posix.User, p string) {
+	policy := &proto.Policy{Name: t.mount[1:], Pattern: t.mount + posix.Parent(p), MoveTo: t.mount + "-cold"}
 	operator := admin.For(t.Client)
 	err := t.Client.Mkdir(t.ctx, policy.MoveTo)
 	if err == nil {
@@ -110,14 +111,10 @@ func (t *trial) archive(_ posix.User, p string) {
 		_, err = operator.RunPolicies(t.ctx)
 	}
 
-	t.succeeded(posix.Root, err, "archives %s/", posix.Parent(p))
+	t.succeeded(posix.Root, err, "moves the files of %s/ with a policy", posix.Parent(p))
 	t.sleep(3 * time.Second)
 	t.auditReads(policy.MoveTo)
 	t.auditReads(t.mount)
-
-	t.setMode(posix.Root, posix.Parent(p), 0o700)
-	t.auditReads(policy.MoveTo)
-
 	t.accuse(posix.Root)
 	_, _ = operator.RemovePolicy(t.ctx, policy.Name) // A policy that remains matches nothing.
 }

@@ -34,10 +34,9 @@ var errSwept = errors.New("a chunk of the unfinished manifest is gone")
 // item is an entry on its way into the manifest.
 type item struct {
 	path   string
-	status *dfs.FileStatus      // for a stub, of its content; nil if the entry has vanished
+	status *dfs.FileStatus      // nil if the entry has vanished
 	entry  *proto.ManifestEntry // nil if the entry is left out
 	skip   string               // why it is left out
-	stub   bool
 	copied bool
 }
 
@@ -153,9 +152,6 @@ func (r *recorder) record(it *item) error {
 		r.note(&r.Totals.LeavingLinks, it, "is a symbolic link that leaves the snapshot, which does not fix its target")
 	}
 
-	if it.stub { // The directories above its content may restrict it further.
-		r.Record.Mode &= 0o400
-	}
 	if it.copied {
 		r.Totals.CopiedBytes += s.Length
 	}

@@ -5,11 +5,9 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
@@ -90,9 +88,6 @@ func (c *creation) refresh(ctx context.Context, files []*item, option client.Sta
 // prepareAll makes the entries of items, and waits until their content is in the under store.
 func (c *creation) prepareAll(ctx context.Context, items []*item) error {
 	for progressed := c.Host.Now(); ; {
-		if err := c.followStubs(ctx, items); err != nil {
-			return err
-		}
 		for _, it := range items {
 			if err := c.prepare(it); err != nil {
 				return err
@@ -140,24 +135,6 @@ func (c *creation) persist(ctx context.Context, files []*item) error {
 	return c.refresh(ctx, files, client.WithoutSync())
 }
 
-// followStubs replaces the statuses of files that a tiering policy has moved.
-func (c *creation) followStubs(ctx context.Context, items []*item) error {
-	stubs := filter(items, func(it *item) bool { return it.status != nil && it.status.Moved() })
-	if len(stubs) > 0 && !c.Spec.Snapshot.Copy {
-		return c.needsCopy(stubs[0], "a tiering policy has moved its content")
-	}
-
-	return repository.ForEach(ctx, c.Host, len(stubs), func(i int) (err error) {
-		stubs[i].stub = true
-		stubs[i].status, err = jobclient.For(c.Client).Content(ctx, stubs[i].status, client.WithSyncInterval(0))
-		return err
-	})
-}
-
-func (c *creation) needsCopy(it *item, reason string) error {
-	return c.errorf(dfs.UnsupportedFeature, c.absolute(it.path), "%s: use --copy-to", reason)
-}
-
 // prepare makes the entry of an item, without its protection.
 func (c *creation) prepare(it *item) error {
 	switch s := it.status; {
@@ -173,7 +150,7 @@ func (c *creation) prepare(it *item) error {
 			"user %q may not read it: a snapshot's creator must be able to read every file", c.Owner.User)
 	default:
 		it.entry = entryOf(s)
-		return c.locate(it)
+		return c.checkMount(it)
 	}
 	return nil
 }
@@ -208,18 +185,12 @@ func entryOf(s *dfs.FileStatus) *proto.ManifestEntry {
 	return e
 }
 
-// locate makes the entry refer to its object, which must be below the snapshot's directory.
-func (c *creation) locate(it *item) error {
-	switch s := it.status; {
-	case c.Spec.Snapshot.Copy || !it.hasContent():
-	case uint64(s.MountID) != c.source.DataMount:
-		return c.needsCopy(it, "it is in another under-store mount")
-	case !ufs.Inside(c.source.DataDir, s.UfsPath):
-		return c.needsCopy(it, "its content is outside the directory")
-	case s.UfsPath != ufs.Join(c.source.DataDir, it.path):
-		it.entry.Object = strings.TrimPrefix(s.UfsPath, c.source.DataDir+"/")
+// checkMount returns an error if the entry needs an object outside the snapshot's under store.
+func (c *creation) checkMount(it *item) error {
+	if c.Spec.Snapshot.Copy || !it.hasContent() || uint64(it.status.MountID) == c.source.DataMount {
+		return nil
 	}
-	return nil
+	return c.errorf(dfs.UnsupportedFeature, c.absolute(it.path), "it is in another under-store mount: use --copy-to")
 }
 
 // protect gives files an object version or a copy. It returns those whose content the store lacks.

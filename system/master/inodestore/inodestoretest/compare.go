@@ -272,6 +272,8 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 	sometimes(func() { n.StorageClass = "GLACIER" })
 	sometimes(func() { n.Loaded = true })
 	sometimes(func() { n.ReplicationMin, n.ReplicationMax = int32(r.Uint32()), int32(r.Uint32()) })
+	sometimes(func() { n.PinnedByPolicy = true })
+	sometimes(func() { n.PolicyReplicas = 3 })
 	sometimes(func() { n.ReplicationDurable = 2 })
 	sometimes(func() {
 		n.Xattr = map[string][]byte{"user.a": {}, "user.b": []byte(name), "": {0, 255}}

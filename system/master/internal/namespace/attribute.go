@@ -86,8 +86,8 @@ func checkChange(r *Request, n *inodestore.Inode, op *proto.SetAttribute, p dfs.
 		return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
 	}
 
-	if err := checkNotStub(n, what, p); err != nil && op.Mode != nil && !op.Recursive {
-		return err
+	if op.ByPolicy && !r.super() {
+		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may enforce policies")
 	}
 	if op.Owner != nil && *op.Owner != n.Owner && !r.super() {
 		return dfs.Errorf(dfs.PermissionDenied, what, string(p), "only the superuser may change the owner")
@@ -126,17 +126,44 @@ func setAttributes(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) erro
 	if op.ModTime != nil {
 		n.ModTime = time.Unix(0, *op.ModTime)
 	}
-	if op.Pinned != nil {
-		n.Pinned = *op.Pinned
+	return setCaching(n, op, p)
+}
+
+// setCaching applies the pin and the replication bounds of op. The inode has the values in force,
+// and says how much of them is from a policy, so that the user's own return when the policy ends.
+func setCaching(n *inodestore.Inode, op *proto.SetAttribute, p dfs.Path) error {
+	ownPin := n.Pinned && !n.PinnedByPolicy
+	ownMin := n.ReplicationMin - n.PolicyReplicas
+	policyPin := n.PinnedByPolicy
+	policyMin := n.ReplicationMin
+
+	if op.ByPolicy {
+		policyPin = op.GetPinned()
+		policyMin = op.GetReplicationMin()
 	}
 
-	if op.ReplicationMin != nil {
-		n.ReplicationMin = *op.ReplicationMin
+	// What a user sets takes effect at once. The next policy run adds to it again.
+	if !op.ByPolicy && op.Pinned != nil {
+		ownPin = *op.Pinned
+		policyPin = false
 	}
+	if !op.ByPolicy && op.ReplicationMin != nil {
+		ownMin = *op.ReplicationMin
+		policyMin = 0
+	}
+
 	if op.ReplicationMax != nil {
 		n.ReplicationMax = *op.ReplicationMax
 	}
-	return checkReplication(n.ReplicationMin, n.ReplicationMax, "set attribute", p)
+	if n.ReplicationMax > 0 {
+		policyMin = min(policyMin, n.ReplicationMax)
+	}
+
+	n.Pinned = ownPin || policyPin
+	n.PinnedByPolicy = policyPin && !ownPin
+	n.ReplicationMin = max(ownMin, policyMin)
+	n.PolicyReplicas = n.ReplicationMin - ownMin
+	return checkReplication(ownMin, n.ReplicationMax, "set attribute", p)
 }
 
 // change edits a copy of p's inode and logs it. edit must replace the inode's maps instead of
@@ -219,9 +246,6 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		if op.IfInode != 0 && op.IfInode != uint64(n.ID) {
 			return dfs.Errorf(dfs.Stale, what, string(p), "another file has this path now")
 		}
-		if err := checkNotStub(n, what, p); err != nil && op.Name == dfs.ACLXattr {
-			return err
-		}
 
 		t.attributesChanged(n, false)
 		if op.Name == dfs.ACLXattr || op.Name == dfs.DefaultACLXattr {
@@ -236,9 +260,6 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		case op.Name == "" || len(op.Name) > dfs.MaxNameBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "attribute name of %d bytes: want 1 to %d",
 				len(op.Name), dfs.MaxNameBytes)
-		case !mayMark(&r, n, op):
-			return dfs.Errorf(dfs.PermissionDenied, what, string(p),
-				"only the superuser may set %q, because tiering policies rely on it", op.Name)
 		case len(op.Value) > maxXattrBytes:
 			return dfs.Errorf(dfs.InvalidArgument, what, string(p), "value of %d bytes, the limit is %d",
 				len(op.Value), maxXattrBytes)
@@ -249,27 +270,6 @@ func (e *Evaluator) SetXattr(ctx context.Context, r Request, p dfs.Path, op *pro
 		}
 		return changeXattr(n, op, p)
 	}, nil)
-}
-
-// checkNotStub refuses to set permissions on the symbolic link of an archived file, where they
-// would protect nothing.
-func checkNotStub(n *inodestore.Inode, op string, p dfs.Path) error {
-	if _, moved := n.Xattr[dfs.MovedXattr]; !moved || n.Type != dfs.TypeSymlink {
-		return nil
-	}
-	return dfs.Errorf(dfs.UnsupportedFeature, op, string(p),
-		"a policy has archived the file: change the permissions of %s instead", n.Target)
-}
-
-// mayMark reports whether r may apply op, if op changes one of the extended attributes with which
-// tiering policies mark archived content and the symbolic links to it. Only the superuser may
-// change those, except that the owner may remove the mark from archived content. For all other
-// attributes, mayMark returns true.
-func mayMark(r *Request, n *inodestore.Inode, op *proto.SetXattr) bool {
-	if (op.Name != dfs.MovedXattr && op.Name != dfs.ArchivedXattr) || r.super() {
-		return true
-	}
-	return op.Name == dfs.ArchivedXattr && op.Remove && r.Identity.User == n.Owner
 }
 
 // changeXattr applies op to a copy of n.Xattr, because readers share the original map.

@@ -15,7 +15,6 @@ import (
 // changes to it.
 type tree interface {
 	Child(parent dfs.InodeID, name string) (*inodestore.Inode, error)
-	Record(table inodestore.Table, key []byte) ([]byte, error)
 }
 
 // found is the result of a lookup.
@@ -78,9 +77,6 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 		}
 	}
 
-	if f.inode != nil {
-		return f, checkStubs(t, r, f.deepest, f.inode, p)
-	}
 	return f, nil
 }
 
@@ -241,6 +237,7 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		ModTime: unixNanos(n.ModTime), Persist: proto.PersistState(n.Persist),
 		MountPoint: n.MountID != 0, Pinned: n.Pinned,
 		ReplicationMin: n.ReplicationMin, ReplicationMax: n.ReplicationMax, ReplicationDurable: n.ReplicationDurable,
+		PinnedByPolicy: n.PinnedByPolicy, PolicyReplicas: n.PolicyReplicas,
 		Fingerprint: n.Fingerprint, Xattr: n.Xattr,
 		ChangeTime:   unixNanos(n.ChangeTime),
 		StorageClass: n.StorageClass,

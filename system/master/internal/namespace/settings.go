@@ -21,7 +21,7 @@ func HasLocalSettings(mount *mounttable.Mount, parent, n *inodestore.Inode, u *U
 	switch {
 	case mount == nil || n.Unpublished || isContentless(n): // It would not come back.
 		return false
-	case hasLimits(n, u), n.Xattr[dfs.ArchivedXattr] != nil, n.Expected != "":
+	case hasLimits(n, u), n.Expected != "":
 		return true
 	case mount.POSIX:
 		return n.StoredAttributes != "" || (hasACL(n) && !n.StoreACL)

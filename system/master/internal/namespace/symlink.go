@@ -35,7 +35,6 @@ type Follow int
 const (
 	FollowNone        Follow = iota
 	FollowDirectories        // links that lead to a directory
-	FollowExceptStubs        // all links but those that stand for an archived file
 	FollowAll
 )
 
@@ -231,8 +230,7 @@ func (w *resolver) leave() {
 // follow moves to the target of the current entry, if that is a link that how selects.
 func (w *resolver) follow(how Follow) error {
 	link := w.current()
-	_, stub := link.Xattr[dfs.MovedXattr]
-	if link.Type != dfs.TypeSymlink || how == FollowNone || (stub && how != FollowAll) {
+	if link.Type != dfs.TypeSymlink || how == FollowNone {
 		return nil
 	}
 

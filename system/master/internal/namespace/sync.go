@@ -146,6 +146,7 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 		}
 		recordStored(successor, &entry.Entry)
 		successor.Pinned = n.Pinned
+		successor.PinnedByPolicy = n.PinnedByPolicy
 		t.reindex(&inodestore.Inode{ID: successor.ID}, successor)
 	}
 	return true, nil

@@ -22,11 +22,12 @@ import (
 
 // Totals describes the descendants of a directory.
 type Totals struct {
-	Files       int64 // everything but directories
-	Directories int64
-	Bytes       int64 // the files' lengths
-	Unpersisted int64 // files that are not in an under store
-	Unloaded    int64 // directories whose entries in the under store may not all be known
+	Files          int64 // everything but directories
+	Directories    int64
+	Bytes          int64 // the files' lengths
+	Unpersisted    int64 // files that are not in an under store
+	Unloaded       int64 // directories whose entries in the under store may not all be known
+	PolicySettings int64 // files that have a pin or replicas from a policy
 }
 
 // Inodes returns the number of files and directories.
@@ -39,6 +40,7 @@ func (t *Totals) add(o Totals, sign int64) {
 	t.Bytes += sign * o.Bytes
 	t.Unpersisted += sign * o.Unpersisted
 	t.Unloaded += sign * o.Unloaded
+	t.PolicySettings += sign * o.PolicySettings
 }
 
 // Usage is the value of TableUsage. Times are in Unix seconds.
@@ -62,9 +64,9 @@ func newUsage(parent dfs.InodeID) Usage {
 }
 
 // fields returns the signed fields in the order in which they are stored.
-func (u *Usage) fields() [13]*int64 {
+func (u *Usage) fields() [14]*int64 {
 	return [...]*int64{
-		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.Quota.Inodes, &u.Quota.Bytes,
+		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.PolicySettings, &u.Quota.Inodes, &u.Quota.Bytes,
 		&u.Changed, &u.Moved, &u.Oldest, &u.Newest, &u.Share.Guaranteed, &u.Share.Max,
 	}
 }
@@ -111,12 +113,11 @@ func (u *Usage) count(n *inodestore.Inode, sign int64) {
 	if n.Persist != dfs.Persisted {
 		u.Unpersisted += sign
 	}
+	if n.PinnedByPolicy || n.PolicyReplicas > 0 {
+		u.PolicySettings += sign
+	}
 
-	switch {
-	case sign < 0:
-	case isContentless(n): // A link stands for a file whose time is not known here.
-		u.Oldest, u.Newest = math.MinInt64, math.MaxInt64
-	default:
+	if sign > 0 {
 		u.Oldest = min(u.Oldest, n.ModTime.Unix())
 		u.Newest = max(u.Newest, n.ModTime.Unix())
 	}

@@ -117,8 +117,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	res := &proto.Result{}
-	if wantsLease && !namespace.DependsOnStub(v.req, n) {
-		// A cache lease does not cover the path of a stub.
+	if wantsLease {
 		v.leader.Coherence.Grant(v.reader, op, p, n, res)
 	}
 
@@ -280,7 +279,7 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 		}
 
 		s := v.statusFor(n, name)
-		if !searchable || !namespace.ReachesStubs(r, req, dir, n) {
+		if !searchable {
 			markUnreadable(s)
 			s.Fingerprint = ""
 		}

@@ -42,7 +42,7 @@ var probeFollowed = host.NewProbe("a mutation follows a symbolic link")
 
 func followNone(*proto.Operation) namespace.Follow  { return namespace.FollowNone }
 func followDirs(*proto.Operation) namespace.Follow  { return namespace.FollowDirectories }
-func followEntry(*proto.Operation) namespace.Follow { return namespace.FollowExceptStubs }
+func followEntry(*proto.Operation) namespace.Follow { return namespace.FollowAll }
 
 func symlinksOfStatus(op *proto.Operation) namespace.Follow {
 	if op.GetGetStatus().Follow {
@@ -60,7 +60,7 @@ func symlinksOfMkdir(op *proto.Operation) namespace.Follow {
 
 func symlinksOfSetAttribute(op *proto.Operation) namespace.Follow {
 	if namespace.AppliesToTarget(op.GetSetAttribute()) {
-		return namespace.FollowExceptStubs
+		return namespace.FollowAll
 	}
 	return namespace.FollowNone
 }

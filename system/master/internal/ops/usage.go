@@ -88,7 +88,7 @@ func (v *view) usage(p dfs.Path) (*proto.Usage, error) {
 	out := &proto.Usage{
 		Path: string(p), Inode: uint64(n.ID), Directory: n.IsDir(), Files: u.Files, Directories: u.Directories,
 		Bytes: u.Bytes, Unloaded: u.Unloaded, QuotaInodes: u.Quota.Inodes, QuotaBytes: u.Quota.Bytes,
-		Oldest: u.Oldest, Newest: u.Newest,
+		Oldest: u.Oldest, Newest: u.Newest, PolicySettings: u.PolicySettings,
 	}
 
 	if mount, _ := v.state.Mounts().Resolve(p); mount != nil && n.IsDir() && !n.Loaded {

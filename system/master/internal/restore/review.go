@@ -185,7 +185,7 @@ func (r *Review) findPolicies(ctx context.Context) (orders []order, err error) {
 				if release {
 					return s.ReleasePolicy(now, p.Name)
 				}
-				return s.RemovePolicy(p.Name)
+				return s.RemovePolicy(now, p.Name)
 			})
 		}
 

@@ -12,7 +12,6 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
-	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/snapshot"
@@ -120,10 +119,6 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 		return dfs.Errorf(dfs.AlreadyExists, "get", target, "local file: use -f to overwrite it")
 	}
 
-	s, err := jobclient.For(g.c).Content(g.t.ctx, s)
-	if err != nil {
-		return err
-	}
 	if s.Symlink() != "" {
 		return localfile.Error("get", target, g.link(s.Symlink(), target))
 	}

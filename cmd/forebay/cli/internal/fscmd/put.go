@@ -139,7 +139,7 @@ is read from standard input.`,
 // isDirectory reports whether path is a directory, or a symbolic link to one.
 func isDirectory(ctx context.Context, c *client.Client, path dfs.Path) (bool, error) {
 	s, err := c.Stat(ctx, string(path))
-	if err == nil && s.Type == dfs.TypeSymlink && !s.Moved() {
+	if err == nil && s.Type == dfs.TypeSymlink {
 		s, err = c.Resolve(ctx, string(path))
 	}
 

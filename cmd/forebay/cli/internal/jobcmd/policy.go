@@ -15,7 +15,6 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
-	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -79,7 +78,8 @@ say what to do with the matching files. At least one action is required.
 Policies form an ordered list, which 'forebay policy ls' shows. A new policy goes to the end,
 unless you use --before. If several policies match a file, each action is decided by the first
 policy in the list that sets it. For example, --pin=false overrides --pin in a policy further down.
-If no policy sets an action, the file keeps its own setting, such as one made with 'forebay fs pin'.
+A pin or replicas that a policy gave end when it no longer matches the file. Policies never lower
+what a user has set, such as with 'forebay fs pin'.
 
 Before it adds a policy that removes or moves files, the command shows how many files the policy
 would affect now, and asks. Without a terminal, it needs --yes. The same applies if the replaced
@@ -103,7 +103,7 @@ policy has kept files from being removed or moved.`,
 	f.BoolVar(&free, "free", false, "drop the cached copies of matching files that are in the under store")
 	f.BoolVar(&persist, "persist", false, "write matching files to the under store if they exist only in the cache")
 	f.StringVar(&moveTo, "move-to", "",
-		"move matching files below this `directory`, leaving symbolic links at the original paths")
+		"move matching files below this `directory`, with their whole paths")
 	f.BoolVar(&expire, "expire", false, "delete matching files, including from the under store")
 	f.StringVar(&before, "before", "",
 		"put this policy ahead of the policy with this `name` in the list, so that it takes precedence")
@@ -269,9 +269,9 @@ func policyRemoveCommand(con *console.Console, dialer *connection.Dialer, h host
 	}
 
 	cmd := &cobra.Command{
-		Use: "rm NAME...", Short: "Remove policies without undoing their effects",
-		Long: `Remove policies, so that the cluster stops applying them. Changes that a policy has already made
-remain; for example, files that it pinned stay pinned.
+		Use: "rm NAME...", Short: "Remove policies",
+		Long: `Remove policies, so that the cluster stops applying them. The pins and replicas that they gave end
+with the policy run that this starts. Files that they have moved or removed do not return.
 
 If a policy has kept others from removing or moving files, the command shows how many files that
 would affect now, and asks. Without a terminal, it then needs --yes.`,
@@ -319,12 +319,6 @@ names one policy, and says whether it matches the file and why.`,
 					"policies apply to files: name a file in the directory")
 			}
 
-			chain, err := jobclient.For(c).Archived(ctx, s, client.WithAccess())
-			if err != nil {
-				return err
-			}
-
-			s = job.PolicyStatus(s, chain)
 			set, err := admin.For(c).Policies(ctx)
 			if err != nil {
 				return err
@@ -371,7 +365,7 @@ func policyRunCommand(con *console.Console, dialer *connection.Dialer, h host.Ho
 			if err != nil {
 				return err
 			}
-			if len(set.Policies) == 0 {
+			if set.Job == 0 {
 				return dfs.Errorf(dfs.NotFound, "run policies", "", "there are none: see `forebay policy add --help`")
 			}
 			return Watch(ctx, con, h, c, set.Job)

@@ -4,7 +4,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 
@@ -16,8 +15,7 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// stores is a cluster with three local stores, in which /hot/d/log contains MONDAY and is archived
-// at /cold/hot/d/log.
+// stores is a cluster with three local stores, in which /hot/d/log contains MONDAY.
 type stores struct {
 	*testing.T
 	c    *client.Client
@@ -30,7 +28,6 @@ func newStores(t *testing.T) *stores {
 		s.dirs[string(p)] = mount(t, s.c, p)
 	}
 	s.put("/hot/d/log", "MONDAY")
-	s.hold(&proto.Policy{MoveTo: "/cold"})
 	return s
 }
 
@@ -44,30 +41,6 @@ func (s *stores) must(err error) {
 func (s *stores) put(p dfs.Path, text string) {
 	s.Helper()
 	s.must(s.c.WriteFile(s.Context(), string(p), []byte(text), client.WithParents()))
-}
-
-// rotate renames the archived file /hot/d/log to log.1 and writes a new log.
-func (s *stores) rotate() {
-	s.must(s.c.Rename(s.Context(), "/hot/d/log", "/hot/d/log.1"))
-	s.put("/hot/d/log", "TUESDAY")
-}
-
-// hold enforces one policy, on /hot by default.
-func (s *stores) hold(p *proto.Policy) {
-	s.Helper()
-	p.Name = "p"
-	if p.Pattern == "" {
-		p.Pattern = "/hot"
-	}
-
-	j := &proto.Job{
-		Spec: &proto.JobSpec{Kind: job.Enforce}, Roots: []*proto.JobRoot{{Path: p.Pattern}},
-		Owner: &proto.Identity{User: "root"}, Counts: &proto.JobCounts{},
-	}
-	if r := executor.TryTask(s.Context(), s.c, j, &proto.JobTask{Job: 1, Id: 1, Range: &proto.JobRange{}},
-		p); r.Error != nil || len(r.Problems) > 0 {
-		s.Fatal(r)
-	}
 }
 
 // job runs all steps of a job and expects the given number of failed files.
@@ -84,25 +57,18 @@ func (s *stores) job(kind, from, to string, failed int64, change ...func(*proto.
 		s.Fatal(r)
 	}
 
-	if spec.Delete {
-		if last := executor.Try(s.Context(), s.c, spec, proto.JobAction_JOB_PRUNE); last.Error != nil {
-			s.Fatal(last)
-		}
-	}
 	return r
 }
-
-func deleting(spec *proto.JobSpec)  { spec.Delete = true }
 func verifying(spec *proto.JobSpec) { spec.Verify = true }
 
-// onDisks returns the contents of the regular files in the stores, with numbers removed from names.
+// onDisks returns the contents of the regular files in the stores.
 func (s *stores) onDisks() map[string]string {
 	all := map[string]string{}
 	for at, dir := range s.dirs {
 		s.must(filepath.WalkDir(dir, func(p string, d fs.DirEntry, err error) error {
 			if err == nil && d.Type().IsRegular() {
 				text, _ := os.ReadFile(p)
-				all[at+regexp.MustCompile(`~\d+~`).ReplaceAllString(p[len(dir):], "~")] = string(text)
+				all[at+p[len(dir):]] = string(text)
 			}
 			return err
 		}))
@@ -121,33 +87,6 @@ func (s *stores) rot(mount, name string) {
 	s.must(err)
 	s.must(f.Close())
 	s.must(os.Chtimes(p, info.ModTime(), info.ModTime()))
-}
-
-// TestMarksNeedSuperuser checks that ordinary users cannot forge or remove the xattrs that tie an
-// archived file's symbolic link to its content.
-func TestMarksNeedSuperuser(t *testing.T) { testenv.Virtual(t, testMarksNeedSuperuser) }
-
-func testMarksNeedSuperuser(t *testing.T) {
-	testenv.NeedRoot(t)
-	s := newStores(t)
-	const link, content = "/hot/d/log", "/cold/hot/d/log"
-	ctx := t.Context()
-	owner := s.c.As(dfs.Identity{User: "daemon"})
-	other := s.c.As(dfs.Identity{User: "nobody"})
-	s.must(s.c.SetAttr(ctx, content, client.Attributes{Owner: new("daemon"), Mode: new(uint32(0o666))}))
-
-	for i, err := range []error{
-		other.SetXattr(ctx, link, dfs.ArchivedXattr, dfs.ArchiveMark(1, 2), client.XattrAny),
-		other.RemoveXattr(ctx, link, dfs.MovedXattr),
-		other.RemoveXattr(ctx, content, dfs.ArchivedXattr),
-		owner.SetXattr(ctx, content, dfs.ArchivedXattr, nil, client.XattrAny),
-		owner.SetXattr(ctx, content, dfs.MovedXattr, nil, client.XattrAny),
-	} {
-		if !dfs.IsKind(err, dfs.PermissionDenied) {
-			t.Errorf("attempt %d: %v", i, err)
-		}
-	}
-	s.must(owner.RemoveXattr(ctx, content, dfs.ArchivedXattr))
 }
 
 // TestTargetStoreDecides checks that a job copies a file again if the copy is missing or corrupt in
