@@ -130,7 +130,7 @@ func testResentWithOtherClients(t *testing.T) {
 	s.in.Unique |= 1 << 63 // FUSE_UNIQUE_RESEND
 	wantStatus(t, fuse.OK, s.Unlink(nil, &s.in, "g"))
 
-	for _, name := range []string{"create", "mkdir", "mknod", "symlink", "link", "publish"} {
+	for _, name := range []string{"create", "mkdir", "mknod", "symlink", "publish"} {
 		wantStatus(t, fuse.Status(syscall.EEXIST), resendable[name].do(s))
 	}
 

@@ -129,21 +129,15 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	if fs.Inodes.IsVirtual(n) {
 		return fuse.EROFS
 	}
-	if !fs.Inodes.IsTemporary(n) {
-		return fuse.EPERM
-	}
 
-	path, err := fs.pathToChange(in.NodeId, name)
-	if err != nil {
-		return fs.Errno(err)
+	// If this request was resent, the crashed daemon may have published the file and counted the
+	// lookup.
+	at := inode.Dentry{Parent: in.NodeId, Name: name}
+	if !handle.IsResent(&in.InHeader) || fs.Inodes.At(at) != n {
+		if err := fs.publish(&in.InHeader, n, at); err != nil {
+			return fs.Errno(err)
+		}
 	}
-
-	c := fs.Callers.Client(in.Caller)
-	f := content.Of(n)
-	if err := publishOnce(c, &in.InHeader, f, path); err != nil {
-		return fs.Errno(err)
-	}
-	fs.Inodes.LinkTemporary(n, inode.Dentry{Parent: in.NodeId, Name: name}, f.LastStatus().ID)
 
 	fs.Inodes.Touch(n, nil)
 	s, _, err := fs.nodes.Status(in.Caller, n)
@@ -156,6 +150,25 @@ func (fs *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.En
 	out.SetAttrTimeout(fs.TTL)
 	fs.FillAttr(n, s, &out.Attr)
 	return fuse.OK
+}
+
+// publish uploads the O_TMPFILE file n as a new file at the given name, and counts one lookup.
+func (fs *FS) publish(header *fuse.InHeader, n *inode.Node, at inode.Dentry) error {
+	if !fs.Inodes.IsTemporary(n) {
+		return syscall.EPERM
+	}
+
+	path, err := fs.pathToChange(at.Parent, at.Name)
+	if err != nil {
+		return err
+	}
+
+	f := content.Of(n)
+	if err := publishOnce(fs.Callers.Client(header.Caller), header, f, path); err != nil {
+		return err
+	}
+	fs.Inodes.LinkTemporary(n, at, f.LastStatus().ID)
+	return nil
 }
 
 // Unlink implements fuse.RawFileSystem. Open handles can still use the removed file.
