@@ -238,21 +238,23 @@ func TestPruneOnlyImplicitDirectories(t *testing.T) {
 	})
 }
 
-// TestFailedRenameKeepsCopyPrivate checks a rename whose store fails between the copy and the
-// deletion, and stays down.
-func TestFailedRenameKeepsCopyPrivate(t *testing.T) {
-	onSharedStore(t, true, func(s *sharedStore) {
-		s.check(s.ann.WriteFile(s.ctx, "/m/f", []byte("theirs"), client.WithMode(0o600)))
+// TestRenameFailsEarly checks that a rename fails if its store is down already, and does not take
+// effect when the store returns.
+func TestRenameFailsEarly(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		s.check(s.ann.Mkdir(s.ctx, "/m/d"))
+		s.check(s.ann.WriteFile(s.ctx, "/m/d/f", []byte("theirs")))
 		s.check(s.store.SetFaults(store.Faults{Down: true}))
-		if s.ann.Rename(s.ctx, "/m/f", "/m/copy") == nil {
-			s.Fatal("the rename has succeeded during an outage")
+		for _, from := range []string{"/m/d/f", "/m/d"} {
+			if err := s.ann.Rename(s.ctx, from, "/m/new", client.WithNoReplace()); !dfs.IsKind(err, dfs.UnderStore) {
+				s.Fatalf("the rename of %s returned %v during an outage", from, err)
+			}
 		}
 
-		s.wait()
-		s.putOutside("/m/copy")
 		s.check(s.store.SetFaults(store.Faults{}))
-		s.sync()
-		s.wantUnreadable("/m/copy")
+		s.wait()
+		s.wantInStore("/m/d/f", true)
+		s.wantInStore("/m/new", false)
 	})
 }
 

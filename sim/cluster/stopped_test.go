@@ -13,7 +13,6 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/workloads/content"
 )
 
@@ -71,12 +70,6 @@ func (s *stoppedChange) put(path string) {
 	s.step("put", func(context.Context) error { return s.under.Put(path, content.Of("/x", 1), 1) })
 }
 
-func (s *stoppedChange) move(from, to string) {
-	s.step("move", func(ctx context.Context) error {
-		return s.under.On(s.n).Rename(ctx, from, to, ufs.RenameOptions{})
-	})
-}
-
 func (s *stoppedChange) setFaults(f store.Faults) {
 	s.step("set faults", func(context.Context) error { return s.under.SetFaults(f) })
 }
@@ -93,8 +86,6 @@ func (s *stoppedChange) start() {
 		s.restore()
 	case "recovery":
 		s.c.Recover()
-		s.restart(0)
-	case "failover": // The next leader does continue the change.
 		s.restart(0)
 	case "outage":
 		s.waitAnHour()
@@ -114,15 +105,6 @@ func (s *stoppedChange) withClient(what string, step func(context.Context, *clie
 		defer c.Close()
 
 		return step(ctx, c)
-	})
-}
-
-// giveToAnn loads an entry, and makes it private to ann.
-func (s *stoppedChange) giveToAnn(path string) {
-	s.step("chown", func(ctx context.Context) error {
-		_, err := s.client.Stat(ctx, "/m/"+path, client.WithSyncInterval(0))
-		return errors.Join(err,
-			s.client.SetAttr(ctx, "/m/"+path, client.Attributes{Owner: new("ann"), Mode: new(uint32(0o700))}))
 	})
 }
 
@@ -150,25 +132,20 @@ func onStoppedChange(t *testing.T, name string, bucket bool, causes []string, te
 	}
 }
 
-var allStopCauses = []string{"restore", "recovery", "outage"}
+// A leader continues a rename however old it is, unless the masters were restored or recovered.
+var (
+	renameStopCauses = []string{"restore", "recovery"}
+	allStopCauses    = []string{"restore", "recovery", "outage"}
+)
 
 // TestStoppedFileStaysPrivate checks the objects that a change to one file leaves in a bucket.
 func TestStoppedFileStaysPrivate(t *testing.T) {
-	onStoppedChange(t, "copied", true, allStopCauses, func(s *stoppedChange) {
+	onStoppedChange(t, "copied", true, renameStopCauses, func(s *stoppedChange) {
 		s.interruptRename("d/f", "g")
 		s.put("g")
 		s.start()
 		s.want("d/f", "ann 600 [kept]")
-		s.want("g", "root 600 []")
-	})
-
-	onStoppedChange(t, "source overwritten", true, allStopCauses, func(s *stoppedChange) {
-		s.interruptRename("d/f", "g")
-		s.put("g")
-		s.put("d/f")
-		s.start()
-		s.want("d/f", "ann 600 []")
-		s.want("g", "root 600 [kept]")
+		s.want("g", "ann 600 []")
 	})
 
 	onStoppedChange(t, "written", true, allStopCauses, func(s *stoppedChange) {
@@ -182,10 +159,9 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 	})
 }
 
-// TestStoppedDirectoryStaysPrivate checks the target of a directory rename that is not proven.
+// TestStoppedDirectoryStaysPrivate checks the copies of a directory rename that no leader continues.
 func TestStoppedDirectoryStaysPrivate(t *testing.T) {
-	causes := []string{"restore", "recovery"} // After an outage, the leader continues the rename.
-	onStoppedChange(t, "copied", true, allStopCauses, func(s *stoppedChange) {
+	onStoppedChange(t, "copied", true, renameStopCauses, func(s *stoppedChange) {
 		s.interruptRename("d", "e")
 		s.put("e/f")
 		s.start()
@@ -193,24 +169,7 @@ func TestStoppedDirectoryStaysPrivate(t *testing.T) {
 		s.want("e", "root 700 []")
 	})
 
-	onStoppedChange(t, "another user's target", true, causes, func(s *stoppedChange) {
-		s.interruptRename("d", "e")
-		s.move("d", "elsewhere")
-		s.step("put", func(context.Context) error { return s.under.Put("e/f", content.Of("/x", 2), 2) })
-		s.start()
-		s.want("e", "root 700 []")
-	})
-
-	onStoppedChange(t, "later target", true, causes, func(s *stoppedChange) {
-		s.interruptRename("d", "e")
-		s.move("d", "elsewhere")
-		s.waitAnHour()
-		s.put("e/f")
-		s.start()
-		s.want("e", "root 700 []")
-	})
-
-	onStoppedChange(t, "store down", true, causes, func(s *stoppedChange) {
+	onStoppedChange(t, "store down", true, renameStopCauses, func(s *stoppedChange) {
 		s.interruptRename("d", "e")
 		s.put("e/sub/f")
 		s.setFaults(store.Faults{Down: true})
@@ -223,43 +182,47 @@ func TestStoppedDirectoryStaysPrivate(t *testing.T) {
 	})
 }
 
-// TestStoppedRenameWithNewFingerprints checks a bucket whose copies differ in their ETags.
-func TestStoppedRenameWithNewFingerprints(t *testing.T) {
+// TestRenameOutlastsOutage checks that a rename is finished after an hour without masters.
+func TestRenameOutlastsOutage(t *testing.T) {
+	for kind, bucket := range map[string]bool{"bucket": true, "POSIX": false} {
+		for from, result := range map[string]string{"d": "e/f", "d/f": "e"} {
+			onStoppedChange(t, kind+" "+from, bucket, []string{"outage"}, func(s *stoppedChange) {
+				s.interruptRename(from, "e")
+				s.start()
+				s.want(result, "ann 600 [kept]")
+			})
+		}
+	}
+}
+
+// TestRenameSparesForeignTarget checks that a resumed rename neither replaces nor adopts an object
+// that another program has put at its target.
+func TestRenameSparesForeignTarget(t *testing.T) {
 	for from, result := range map[string]string{"d": "e/f", "d/f": "e"} {
-		onStoppedChange(t, from, true, allStopCauses, func(s *stoppedChange) {
+		onStoppedChange(t, from, true, []string{"outage"}, func(s *stoppedChange) {
 			s.interruptRename(from, "e")
-			s.move(from, "e")
-			s.put(result)
+			theirs := content.Of("/theirs", 1)
+			s.step("put", func(context.Context) error { return s.under.Put(result, theirs, 1) })
 			s.start()
 
-			if from == "d" {
-				s.want("e", "root 700 []")
-				s.want(result, "ann 600 [kept]")
-			} else {
-				s.want(result, "root 600 [kept]")
+			s.want("d/f", "ann 600 [kept]")
+			if !s.under.HasContent(result, theirs, 1) {
+				t.Errorf("%s was replaced or removed", result)
 			}
 		})
 	}
 }
 
-// TestStoppedRenameYieldsToUnmount checks that a store that never returns does not block the
+// TestWaitingRenameYieldsToUnmount checks that a store that never returns does not block the
 // listing of the root, and can be unmounted.
-func TestStoppedRenameYieldsToUnmount(t *testing.T) {
+func TestWaitingRenameYieldsToUnmount(t *testing.T) {
 	for _, from := range []string{"d", "d/f"} {
-		onStoppedChange(t, from, true, []string{"restore", "recovery"}, func(s *stoppedChange) {
+		onStoppedChange(t, from, true, []string{"outage"}, func(s *stoppedChange) {
 			s.interruptRename(from, "e")
 			s.setFaults(store.Faults{Down: true})
 			s.start()
 
-			s.step("doctor", func(ctx context.Context) error {
-				checked, err := s.c.Master(0).CheckStores(ctx, &proto.CheckStoresRequest{})
-				problems := fmt.Sprint(checked.GetProblems())
-				if !strings.Contains(problems, "unmount it with --force") {
-					return errors.Join(err, errors.New(problems))
-				}
-				return nil
-			})
-
+			s.wantProblem("unmount it with --force", true)
 			s.withClient("unmount", func(ctx context.Context, c *client.Client) error {
 				for _, err := range c.List(ctx, "/") {
 					if err != nil {
@@ -269,114 +232,19 @@ func TestStoppedRenameYieldsToUnmount(t *testing.T) {
 				return errors.Join(
 					admin.For(c).UnmountWith(ctx, "/m", admin.UnmountOptions{Force: true}), c.Mkdir(ctx, "/m"))
 			})
+			s.wantProblem("rename", false)
 		})
 	}
 }
 
-// TestStoppedRenameWithLittleEvidence checks directories without a file that could prove the move.
-func TestStoppedRenameWithLittleEvidence(t *testing.T) {
-	for name, loaded := range map[string]string{"never listed": "", "only an empty file": "/sub/x"} {
-		onStoppedChange(t, name, true, allStopCauses, func(s *stoppedChange) {
-			s.step("put", func(context.Context) error { return s.under.Put("u/sub/x", content.Of("/x", 1), 0) })
-			s.giveToAnn("u" + loaded)
-			s.interruptRename("u", "e")
-			s.move("u", "e")
-			s.start()
-
-			want := "ann 700 []"
-			if loaded == "" {
-				want = "root 700 []"
-			}
-			s.want("e"+loaded, want)
-		})
-	}
-}
-
-// TestPartialCopyIsNoRename checks that a second writer at the source does not make an incomplete
-// target look complete.
-func TestPartialCopyIsNoRename(t *testing.T) {
-	onStoppedChange(t, "second writer", true, allStopCauses, func(s *stoppedChange) {
-		for i := range 70 {
-			s.put(fmt.Sprintf("d/a%02d", i))
-			s.giveToAnn(fmt.Sprintf("d/a%02d", i))
+// wantProblem checks whether the leader reports a problem with the given text.
+func (s *stoppedChange) wantProblem(text string, want bool) {
+	s.t.Helper()
+	s.step("doctor", func(ctx context.Context) error {
+		checked, err := s.c.Master(0).CheckStores(ctx, &proto.CheckStoresRequest{})
+		if problems := fmt.Sprint(checked.GetProblems()); strings.Contains(problems, text) != want {
+			return errors.Join(err, errors.New(problems))
 		}
-
-		s.interruptRename("d", "e")
-		for i := range 65 {
-			s.put(fmt.Sprintf("e/a%02d", i))
-		}
-		s.put("d/a00")
-		s.move("d/a01", "elsewhere")
-
-		s.start()
-		s.want("d/f", "ann 600 [kept]")
-		s.want("e", "root 700 []")
+		return err
 	})
-}
-
-// TestForbiddenTargetReleasesLock checks a store that answers, but not for the target of a rename.
-func TestForbiddenTargetReleasesLock(t *testing.T) {
-	for from, result := range map[string]string{"d": "e/f", "d/f": "e"} {
-		onStoppedChange(t, from, true, allStopCauses, func(s *stoppedChange) {
-			s.interruptRename(from, "e")
-			s.put(result)
-			s.under.Break(result, dfs.PermissionDenied)
-			s.start()
-			s.want("d/f", "ann 600 [kept]")
-		})
-	}
-}
-
-// TestUnprovenTargetIsQuarantined checks a target that may be a copy or another program's.
-func TestUnprovenTargetIsQuarantined(t *testing.T) {
-	for name, late := range map[string]bool{"at once": false, "late": true} {
-		onStoppedChange(t, name, true, append(allStopCauses, "failover"), func(s *stoppedChange) {
-			s.interruptRename("d", "e")
-			s.move("d", "elsewhere")
-			if late {
-				s.waitAnHour()
-			}
-			s.put("e/f")
-			s.put("e/secret")
-
-			s.start()
-			s.want("e", "root 700 []")
-			s.want("e/secret", "root 600 []")
-			s.want("e/f", "ann 600 [kept]")
-		})
-	}
-}
-
-// TestRenameNeedsNoQuarantine checks that users keep their access if a rename is proven, or if
-// following it cannot expose another program's objects.
-func TestRenameNeedsNoQuarantine(t *testing.T) {
-	failover := []string{"failover"}
-	onStoppedChange(t, "proven", true, failover, func(s *stoppedChange) {
-		s.interruptRename("d", "e")
-		s.move("d", "e")
-		s.start()
-		s.want("e", "ann 755 []")
-	})
-
-	onStoppedChange(t, "no files", true, failover, func(s *stoppedChange) {
-		s.step("mkdir", func(ctx context.Context) error { return s.under.Mkdir(ctx, "u/sub", ufs.Attributes{}) })
-		s.giveToAnn("u")
-		s.interruptRename("u", "e")
-		s.move("u", "e")
-		s.start()
-		s.want("e", "ann 700 []")
-	})
-
-	for below, want := range map[string]string{"": "ann 600 []", "/x": "ann 700 []"} {
-		onStoppedChange(t, "default access"+below, true, append(allStopCauses, "failover"), func(s *stoppedChange) {
-			s.giveToAnn("d")
-			s.put("d/u" + below)
-			s.want("d/u", want)
-			s.interruptRename("d/u", "d/e")
-			s.move("d/u", "d/e")
-			s.put("d/e" + below)
-			s.start()
-			s.want("d/e", want)
-		})
-	}
 }

@@ -12,6 +12,8 @@ import (
 // unverifiable loses the reply of each successful rename, and fails each Stat.
 type unverifiable struct{ ufs.Store }
 
+func (unverifiable) POSIX() {}
+
 func (s unverifiable) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := s.Store.Rename(ctx, from, to, o); err != nil {
 		return err

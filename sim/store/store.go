@@ -53,6 +53,8 @@ type Store struct {
 	below  map[string]*uint64 // see CountBelow
 	sent   map[string]*int64  // see CountReadBytes
 
+	renewsCopies bool // see RenewCopies
+
 	faultsChanged *sched.Event // set and replaced by SetFaults
 
 	free int64 // when all queued transfers will have finished

@@ -101,7 +101,11 @@ func (t *tree) child(dir *node, path, name string) *node {
 // lookup returns the node at path, or a NotFound or NotDirectory error. A node in t.nodes takes
 // precedence over one generated from a dataset.
 func (t *tree) lookup(op, path string) (*node, error) {
-	if err := ufs.CheckPath(op, path); err != nil {
+	checked := path
+	if dir, name := ufs.Split(path); t.bucket && ufs.IsTemporary(name) { // A rename has claimed dir.
+		checked = dir
+	}
+	if err := ufs.CheckPath(op, checked); err != nil {
 		return nil, err
 	}
 

@@ -35,6 +35,8 @@ func (s *blockingStore) hold() {
 	}
 }
 
+func (s *blockingStore) Unwrap() ufs.Store { return s.Store }
+
 func (s *blockingStore) Rename(ctx context.Context, a, b string, o ufs.RenameOptions) error {
 	err := s.Store.Rename(ctx, a, b, o)
 	s.hold()
@@ -52,7 +54,7 @@ func (r *rig) withBlockingStore(s *blockingStore) func(*Config) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
 			inner, err := open(ctx, at, uri, o)
-			return &blockingStore{inner, s.on, s.reached, s.pass}, err
+			return ufs.Retry(c.Host, &blockingStore{inner, s.on, s.reached, s.pass}, ufs.RetryOptions{Attempts: 1}), err
 		}
 	}
 }

@@ -68,15 +68,6 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 				}
 			},
 		},
-		"rename": {
-			op: opRename("/m/d/f", "/m/moved"), syncPaths: []string{"/m/d/f", "/m/moved"}, again: dfs.NotFound,
-			change: func(r *rig) func(context.Context) error {
-				return func(ctx context.Context) error {
-					return r.space.Open(r.h, "a").Rename(ctx, "d/f", "moved", ufs.RenameOptions{})
-				}
-			},
-			check: func(r *rig) { r.must(opStat("/m/moved")) },
-		},
 		"remove": {
 			op: opRemove("/m/d/f", false), syncPaths: []string{"/m/d/f"}, again: dfs.NotFound,
 			change: func(r *rig) func(context.Context) error {
@@ -124,39 +115,25 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 	}
 }
 
-// TestRenameTargetOverwritten checks a retried rename whose target was overwritten after the first
-// attempt, with as many bytes. Nothing proves that the rename was applied, so its outcome is
-// unknown. Without an intent it fails, because its source is missing from the under store.
+// TestRenameTargetOverwritten checks a rename in a file system whose reply is lost, and whose target
+// is overwritten before the next attempt. Nothing proves that the rename was applied, so its outcome
+// is unknown, and the namespace follows the store.
 func TestRenameTargetOverwritten(t *testing.T) { testenv.Virtual(t, testRenameTargetOverwritten) }
 
 func testRenameTargetOverwritten(t *testing.T) {
-	for intended, want := range map[bool]dfs.Kind{true: dfs.Unknown, false: dfs.NotFound} {
-		r := newMountedRig(t)
-		r.mustPut("/m/new", "THROUGH")
-		r.mustPut("/m/f", "THROUGH")
+	var r *rig
+	r = newMountedRig(t, interceptFirst(func() {
+		r.remove("new")
+		r.mustStore("f", "theirs")
+	}))
+	r.mustPut("/m/new", "THROUGH")
+	r.mustPut("/m/f", "THROUGH")
 
-		const later = "theirs"
-		change := func(ctx context.Context) error {
-			return r.space.Open(r.h, "a").Rename(ctx, "new", "f", ufs.RenameOptions{})
-		}
-		if intended {
-			r.simulateLeaderCrash(change)
-		} else if err := change(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-
-		r.mustStore("f", later)
-		op := opRename("/m/new", "/m/f")
-		for try := range 2 {
-			if _, err := r.do(op); !dfs.IsKind(err, want) {
-				t.Errorf("intent %v, attempt %d: %v", intended, try, err)
-			}
-		}
-
-		if _, err := r.do(opStat("/m/new")); dfs.IsKind(err, dfs.NotFound) != intended {
-			t.Errorf("intent %v: the source: %v", intended, err)
-		}
-		r.must(opStatNow("/m/f"))
-		r.wantContent("f", later)
+	if _, err := r.do(opRename("/m/new", "/m/f")); !dfs.IsKind(err, dfs.Unknown) {
+		t.Errorf("the rename: %v", err)
 	}
+	if _, err := r.do(opStat("/m/new")); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("the source: %v", err)
+	}
+	r.wantContent("f", "theirs")
 }

@@ -18,6 +18,8 @@ type lossyStore struct {
 	lose    *bool
 }
 
+func (s *lossyStore) Unwrap() ufs.Store { return s.Store }
+
 func (s *lossyStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	*s.changes++
 	err := s.Store.Rename(ctx, from, to, o)
@@ -42,7 +44,7 @@ func TestNewFilesNeedNoStore(t *testing.T) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
 			inner, err := open(ctx, at, uri, o)
-			return &lossyStore{inner, &changes, &lose}, err
+			return ufs.Retry(c.Host, &lossyStore{inner, &changes, &lose}, ufs.RetryOptions{Attempts: 1}), err
 		}
 	}
 

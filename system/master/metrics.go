@@ -83,7 +83,7 @@ func (m *Master) Metrics() []Metric {
 			"Time for which the oldest of those files has waited. A new leader starts again from 0.",
 			func(l *leader) int { _, age := l.persister.Backlog(); return int(age.Seconds()) }),
 		metric("unmappable_entries", "Under-store entries whose names are not valid in a path.", m.unmappableEntries),
-		metric("unfinished_renames", "Directory renames in object stores, and stopped renames, that are unfinished.",
+		metric("unfinished_renames", "Renames that are in progress in under stores.",
 			func() int { all, _ := m.state.Renames(); return len(all) }),
 
 		metric("tracked_blocks", "Distinct cached blocks that are unpersisted or have replication bounds.",

@@ -76,7 +76,7 @@ func testAppliedDirectoryRenameSucceeds(t *testing.T) {
 		open := c.OpenStore
 		c.OpenStore = func(ctx context.Context, at dfs.Path, uri string, o map[string]string) (ufs.Store, error) {
 			inner, err := open(ctx, at, uri, o)
-			return lossyRenamer{inner}, err
+			return ufs.Retry(c.Host, lossyRenamer{inner}, ufs.RetryOptions{}), err
 		}
 	})
 

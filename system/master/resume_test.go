@@ -2,7 +2,6 @@ package master
 
 import (
 	"context"
-	"errors"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -135,20 +134,17 @@ func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 	}, func(c *Config) { c.SafeStart, c.WorkerLostAfter = 0, 0 })
 }
 
-// TestRefusalAfterAttempt checks that a retried rename does not claim to have had no effect, if
+// TestRefusalAfterAttempt checks that a resumed rename does not claim to have had no effect, if
 // another program has removed what its first attempt wrote.
 func TestRefusalAfterAttempt(t *testing.T) { testenv.Virtual(t, testRefusalAfterAttempt) }
 
 func testRefusalAfterAttempt(t *testing.T) {
-	r := newMountedRig(t)
+	var r *rig
+	r = newMountedRig(t, interceptFirst(func() { r.remove("f") }))
 	r.mustPut("/m/f", "THROUGH")
-	r.simulateLeaderCrash(func(ctx context.Context) error {
-		return r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{})
-	})
-	r.remove("g")
 
 	if _, err := r.do(opRename("/m/f", "/m/g")); !dfs.IsKind(err, dfs.Unknown) {
-		t.Errorf("the retry: %v, want an unknown outcome", err)
+		t.Errorf("the rename: %v, want an unknown outcome", err)
 	}
 }
 
@@ -207,13 +203,6 @@ func (s firstFails) Remove(ctx context.Context, path string) error {
 	return s.Store.Remove(ctx, path)
 }
 
-func (s firstFails) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
-	if !s.failed.Swap(true) {
-		return errNoAnswer
-	}
-	return s.Store.Rename(ctx, from, to, o)
-}
-
 // contentAddressed is a store in which, as in S3, equal bytes have equal fingerprints. All of its
 // files are assumed to have the same bytes, and their times are whole seconds.
 type contentAddressed struct{ ufs.Store }
@@ -262,6 +251,8 @@ type interceptor struct {
 	called *atomic.Bool
 }
 
+func (s interceptor) Unwrap() ufs.Store { return s.Store }
+
 // interceptFirst makes every under store of a rig an interceptor, below a single attempt of Retry.
 func interceptFirst(first func()) func(*Config) {
 	return wrapStores(func(h host.Host, s ufs.Store) ufs.Store {
@@ -285,69 +276,24 @@ func (s interceptor) Rename(ctx context.Context, from, to string, o ufs.RenameOp
 	return dfs.Errorf(dfs.DeadlineExceeded, "", "", "no answer")
 }
 
-// TestUnprovenRenameKeepsInode checks that a file keeps its attributes if its rename is interrupted
-// in a store whose copies get new fingerprints.
-func TestUnprovenRenameKeepsInode(t *testing.T) { testenv.Virtual(t, testUnprovenRenameKeepsInode) }
-
-func testUnprovenRenameKeepsInode(t *testing.T) {
-	var r *rig
-	r = newMountedRig(t, interceptFirst(func() {
-		r.mustStore("g", "/m/f")
-		r.remove("f")
-	}))
-	r.mustPut("/m/f", "THROUGH")
-	before := r.must(opStat("/m/f")).Status
-
-	op := opRename("/m/f", "/m/g")
-	for _, want := range []dfs.Kind{dfs.DeadlineExceeded, dfs.Unknown, dfs.Unknown} {
-		if _, err := r.do(op); !dfs.IsKind(err, want) {
-			t.Fatalf("%v, want %v", err, want)
-		}
-		r.must(opListNow("/m")) // A sync may come before the retry.
-	}
-
-	r.wantContent("g", "/m/f")
-	if after := r.must(opStat("/m/g")).Status; after.Id != before.Id {
-		t.Errorf("the target is %v, and the source was %v", after, before)
-	}
-}
-
-// TestRetriedDirectoryRenameNeedsResult checks that the retry of a directory's rename takes neither
-// the old target nor a file for its result.
+// TestRetriedDirectoryRenameNeedsResult checks that a resumed rename of a directory does not take a
+// file for its result.
 func TestRetriedDirectoryRenameNeedsResult(t *testing.T) {
 	testenv.Virtual(t, testRetriedDirectoryRenameNeedsResult)
 }
 
 func testRetriedDirectoryRenameNeedsResult(t *testing.T) {
-	for _, oldTarget := range []bool{true, false} {
-		dir := t.TempDir()
-		r := newMountedRig(t, func(c *Config) {
-			c.OpenStore = func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
-				inner, err := local.Open(c.Host, dir, local.Options{})
-				failing := unwrapper{firstFails{inner, new(atomic.Bool)}, inner}
-				return ufs.Retry(c.Host, failing, ufs.RetryOptions{Attempts: 1}), err
-			}
-		})
+	var r *rig
+	r = newMountedRig(t, interceptFirst(func() {
+		r.remove("d")
+		r.mustStore("e", "a file")
+	}))
+	r.must(opMkdir("/m/d"))
 
-		r.must(opMkdir("/m/d"))
-		if oldTarget {
-			r.must(opMkdir("/m/e"))
-		}
-
-		op := opRename("/m/d", "/m/e")
-		if _, err := r.do(op); !dfs.IsKind(err, dfs.Unavailable) {
-			t.Fatalf("the first attempt: %v", err)
-		}
-
-		if oldTarget {
-			r.must(opRename("/m/d", "/m/other"))
-		} else if err := errors.Join(os.Remove(dir+"/d"), os.WriteFile(dir+"/e", nil, 0o600)); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := r.do(op); err == nil {
-			t.Errorf("old target %t: the retry has succeeded", oldTarget)
-		}
+	if _, err := r.do(opRename("/m/d", "/m/e")); !dfs.IsKind(err, dfs.NotFound) {
+		t.Errorf("the rename: %v", err)
 	}
+	r.wantContent("e", "a file")
 }
 
 // unwrapper lets ufs.As find the driver inside a store.
@@ -372,46 +318,57 @@ func wrapStores(wrap func(host.Host, ufs.Store) ufs.Store) func(*Config) {
 	}
 }
 
-// TestRetrySparesLaterWrite checks that the retry of a removal or a rename does not destroy what
+// TestRetrySparesLaterWrite checks that the retry of a removal does not destroy what
 // another program wrote after the first attempt, whether or not a sync has seen that write.
 func TestRetrySparesLaterWrite(t *testing.T) { testenv.Virtual(t, testRetrySparesLaterWrite) }
 
 func testRetrySparesLaterWrite(t *testing.T) {
-	for name, c := range map[string]struct {
-		op      *proto.Operation
-		written string
-	}{
-		"remove":        {opRemove("/m/f", false), "f"},
-		"rename source": {opRename("/m/f", "/m/g"), "f"},
-		"rename target": {opRename("/m/f", "/m/g"), "g"},
-		"new target":    {opRename("/m/f", "/m/new"), "new"},
-		"unpersisted":   {opRename("/m/cached", "/m/g"), "g"},
-	} {
-		for _, synced := range []bool{false, true} {
-			failed := new(atomic.Bool)
-			r := newMountedRig(t, wrapStores(func(h host.Host, s ufs.Store) ufs.Store {
-				// Without ufs.Final, the intent stays for a retry, as it does after a timeout.
-				return ufs.Retry(h, firstFails{s, failed}, ufs.RetryOptions{Attempts: 1})
-			}))
+	for _, synced := range []bool{false, true} {
+		failed := new(atomic.Bool)
+		r := newMountedRig(t, wrapStores(func(h host.Host, s ufs.Store) ufs.Store {
+			// Without ufs.Final, the intent stays for a retry, as it does after a timeout.
+			return ufs.Retry(h, firstFails{s, failed}, ufs.RetryOptions{Attempts: 1})
+		}))
+		r.mustPut("/m/f", "THROUGH")
 
+		op := opRemove("/m/f", false)
+		op.Sequence = 50
+		if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.Unavailable) {
+			t.Fatalf("the first attempt: %v", err)
+		}
+
+		r.mustStore("f", "later")
+		if synced {
+			r.must(opStatNow("/m/f"))
+		}
+
+		err := r.send(testContext(t), op)
+		if content, _ := r.stored("f"); content != "later" || !dfs.IsKind(err, dfs.Unknown) {
+			t.Errorf("synced %v: the store has %q after a retry that returned %v", synced, content, err)
+		}
+	}
+}
+
+// TestResumedRenameSparesLaterWrite checks that a rename does not destroy what another program wrote
+// after its first attempt.
+func TestResumedRenameSparesLaterWrite(t *testing.T) {
+	for name, c := range map[string]struct{ from, to, written string }{
+		"source":      {"/m/f", "/m/g", "f"},
+		"target":      {"/m/f", "/m/g", "g"},
+		"new target":  {"/m/f", "/m/new", "new"},
+		"unpersisted": {"/m/cached", "/m/g", "g"},
+	} {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
+			var r *rig
+			r = newMountedRig(t, interceptFirst(func() { r.mustStore(c.written, "later") }))
 			r.mustPut("/m/f", "THROUGH")
 			r.mustPut("/m/g", "THROUGH")
 			r.mustPut("/m/cached", "MUST_CACHE")
 
-			op := &proto.Operation{Kind: c.op.Kind, Sequence: 50}
-			if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.Unavailable) {
-				t.Fatalf("%s: the first attempt: %v", name, err)
+			_, err := r.do(opRename(c.from, c.to))
+			if content, _ := r.stored(c.written); content != "later" || err == nil {
+				t.Errorf("the store has %q after a rename that returned %v", content, err)
 			}
-
-			r.mustStore(c.written, "later")
-			if synced {
-				r.must(opStatNow("/m/" + c.written))
-			}
-
-			err := r.send(testContext(t), op)
-			if content, _ := r.stored(c.written); content != "later" || !dfs.IsKind(err, dfs.Unknown) {
-				t.Errorf("%s, synced %v: the store has %q after a retry that returned %v", name, synced, content, err)
-			}
-		}
+		})
 	}
 }

@@ -176,11 +176,17 @@ func (r *rig) tree(p dfs.Path) string {
 }
 
 // TestRenameAlreadyInStore checks that a rename succeeds if the under store has already applied it,
-// as after a leader's crash, but not if another cluster has made the same rename.
+// as after a lost reply, but not if another cluster has made the same rename.
 func TestRenameAlreadyInStore(t *testing.T) { testenv.Virtual(t, testRenameAlreadyInStore) }
 
 func testRenameAlreadyInStore(t *testing.T) {
-	r := newMountedRig(t)
+	var r *rig
+	r = newMountedRig(t, interceptFirst(func() {
+		if err := r.space.Open(r.h, "a").Rename(context.Background(), "f", "g", ufs.RenameOptions{}); err != nil {
+			t.Error(err)
+		}
+	}))
+
 	r.mustPut("/m/f", "THROUGH")
 	r.mustPut("/m/raced", "THROUGH")
 	if err := r.space.Open(r.h, "a").Rename(context.Background(), "raced", "won", ufs.RenameOptions{}); err != nil {
@@ -190,9 +196,6 @@ func testRenameAlreadyInStore(t *testing.T) {
 		t.Errorf("a rename that another cluster has made: %v", err)
 	}
 
-	r.simulateLeaderCrash(func(ctx context.Context) error {
-		return r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{})
-	})
 	r.must(opRename("/m/f", "/m/g"))
 	if s := r.must(opStat("/m/g")).Status; s.Version != 1 {
 		t.Errorf("status %v", s)

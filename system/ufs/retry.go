@@ -195,88 +195,90 @@ func ErrUnconfirmed(op, path string) error {
 		"an earlier attempt may have taken effect, and the path may have been written since: check what is there")
 }
 
-// Rename retries the rename. A retry finds no source if an earlier attempt has moved it. Rename
-// treats that as success if the store has reported the copy, or if o.IsResult holds.
-//
-// If o.Source is known, a retry neither moves another file nor replaces another target than the
-// first attempt would have. If it finds one, Rename returns Unknown.
+// Rename retries the rename. An attempt that follows an unknown outcome replaces no other file than
+// o.Replaces, because another program may have overwritten the result of the earlier attempt.
 func (r *retry) Rename(ctx context.Context, from, to string, o RenameOptions) error {
-	if !o.Resume {
-		o.Began = r.h.Now()
+	if o.Progress == nil {
+		o.Progress = &RenameProgress{}
 	}
 
-	known := o.Source.Fingerprint != ""
-	copied := false
-	if report := o.Copied; known {
-		o.Copied = func(path, before, after string) {
-			copied = copied || before == o.Source.Fingerprint
-			if report != nil {
-				report(path, before, after)
-			}
+	atomic := IsPOSIX(r.Store)
+	_, err := r.do(ctx, func() (err error) {
+		switch {
+		case !o.Resume:
+			err = r.Store.Rename(ctx, from, to, o)
+		case atomic:
+			err = r.resumeAtomicRename(ctx, from, to, o)
+		default:
+			err = r.repeatRename(ctx, from, to, o)
 		}
-	}
 
-	retried := false
-	_, err := r.do(ctx, func() error {
-		retried = o.Resume
-		if o.Resume && known {
-			return r.resumeFileRename(ctx, from, to, o)
-		}
-		err := r.Store.Rename(ctx, from, to, o)
-		o.Resume = true
+		o.Resume = o.Resume || o.Progress.Started || atomic
 		return err
 	})
-	if !retried || !dfs.IsKind(err, dfs.NotFound) {
-		return err
-	}
 
-	if copied {
-		return nil
-	}
-
-	e, statErr := r.Stat(ctx, to)
-	switch {
-	case statErr == nil && o.IsResult(e):
-		o.Presume()
-		return nil
-	case dfs.KindOf(statErr).Retryable():
-		return statErr // NotFound would wrongly imply that no attempt took effect.
-	case known && (statErr != nil || e.Fingerprint != o.Replaces):
-		return ErrUnconfirmed("rename", from)
+	if atomic && dfs.IsKind(err, dfs.UnderStore) {
+		// A file system can report an I/O error for a rename that it has made.
+		if _, gone := r.Stat(ctx, from); dfs.IsKind(gone, dfs.NotFound) && r.checkRenamed(ctx, from, to, o) == nil {
+			return nil
+		}
 	}
 	return err
 }
 
-// resumeFileRename repeats the rename of o.Source after an attempt whose outcome is unknown.
-func (r *retry) resumeFileRename(ctx context.Context, from, to string, o RenameOptions) error {
-	e, err := r.Store.Stat(ctx, from)
-	if err != nil {
+// repeatRename repeats a rename whose source is intact, or whose store has called o.Commit.
+func (r *retry) repeatRename(ctx context.Context, from, to string, o RenameOptions) error {
+	if o.Source.Fingerprint == "" {
+		return r.Store.Rename(ctx, from, to, o)
+	}
+
+	o.NoReplace = o.NoReplace || o.Replaces == ""
+	o.IfReplaces = !o.NoReplace
+	err := r.Store.Rename(ctx, from, to, o)
+	if IsRenameRefusal(err) {
+		// The caller has not asked for the condition, and other programs may have seen a copy.
+		return ErrRenameOvertaken(from, to)
+	}
+	return err
+}
+
+// resumeAtomicRename repeats a rename in a file system, unless the source has left its path.
+func (r *retry) resumeAtomicRename(ctx context.Context, from, to string, o RenameOptions) error {
+	source, err := r.Store.Stat(ctx, from)
+	if err == nil && o.Source.Fingerprint != "" && source.Fingerprint != o.Source.Fingerprint {
+		return r.checkRenamed(ctx, from, to, o)
+	}
+
+	if err == nil {
+		err = r.repeatRename(ctx, from, to, o)
+	}
+	if dfs.IsKind(err, dfs.NotFound) {
+		return r.checkRenamed(ctx, from, to, o)
+	}
+	return err
+}
+
+// checkRenamed returns nil if the target is the result of an atomic rename whose source is gone. A
+// file keeps its fingerprint. Directories and symbolic links have none, so any new entry counts. It
+// returns NotFound if the target is as before, and Unknown if another program has changed it.
+func (r *retry) checkRenamed(ctx context.Context, from, to string, o RenameOptions) error {
+	target, err := r.Store.Stat(ctx, to)
+	if err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
 		return err
 	}
 
-	changed := e.Fingerprint != o.Source.Fingerprint
-	// In S3 and Swift, a newer object with the same bytes has the same fingerprint.
-	newer := !IsPOSIX(r.Store) && !o.Began.IsZero() && e.ModTime.After(o.Began)
-	if changed || newer {
-		target, err := r.Store.Stat(ctx, to)
-		copied := err == nil && o.IsResult(target)
-		switch {
-		case dfs.KindOf(err).Retryable() || (changed && copied):
-			return err
-		case changed || copied:
-			return ErrUnconfirmed("rename", from)
+	exists := err == nil
+	unchanged := exists && o.Replaces != "" && target.Fingerprint == o.Replaces
+	if o.Source.Fingerprint == "" {
+		if exists && !unchanged && (target.Dir || !o.Source.Dir) {
+			return nil
 		}
-	}
-
-	// A store that renames by copying may have made the copy, which another program may have
-	// replaced.
-	o.NoReplace = o.NoReplace || o.Replaces == ""
-	o.IfReplaces = !o.NoReplace
-	err = r.Store.Rename(ctx, from, to, o)
-	if kind := dfs.KindOf(err); kind == dfs.AlreadyExists || kind == dfs.Stale || kind == dfs.Conflict {
+	} else if exists && target.Fingerprint == o.Source.Fingerprint {
+		return nil
+	} else if !unchanged {
 		return ErrUnconfirmed("rename", from)
 	}
-	return err
+	return dfs.Errorf(dfs.NotFound, "rename", from, "another program has removed or replaced it")
 }
 
 // Mkdir is repeated. An exclusive one accepts a directory that an earlier attempt may have created.

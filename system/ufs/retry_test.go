@@ -20,6 +20,8 @@ type recreatingStore struct {
 	done bool
 }
 
+func (*recreatingStore) POSIX() {}
+
 func (s *recreatingStore) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := s.Store.Rename(ctx, from, to, o); err != nil || s.done {
 		return err

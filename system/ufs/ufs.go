@@ -42,7 +42,6 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/hex"
-	"errors"
 	"io"
 	"iter"
 	"strings"
@@ -136,80 +135,6 @@ type CreateOptions struct {
 	MayDropEncryption bool
 }
 
-// RenameOptions configure Store.Rename.
-type RenameOptions struct {
-	// NoReplace makes the rename fail with AlreadyExists if the store has anything at the target.
-	NoReplace bool
-	// Resume reports that an earlier call with the same paths had an unknown outcome, so the target
-	// may already hold this rename's own copy.
-	Resume bool
-	// ID is the same in all attempts of a directory's rename, and differs from that of any other
-	// rename, in any cluster. An object store continues only the rename that has this ID.
-	ID uint64
-	// Replaces is the fingerprint that the target had before the rename, if the caller knows it. On
-	// a retry, a target that still has this fingerprint is the old object, not the result of an
-	// earlier attempt, and Retry replaces no other. An object store keeps that object's encryption.
-	Replaces string
-	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
-	// With them, a retry does not move a file that another program has created in its place.
-	Source Entry
-	// Began is when the first attempt began, if Resume is set. A retry spares a newer source.
-	Began time.Time
-	// IfReplaces makes the rename of a file fail with Stale unless the target has the fingerprint
-	// Replaces.
-	IfReplaces bool
-	// Checked reports that the caller has just found no directory at the target, so that an object
-	// store need not look again.
-	Checked bool
-	// Copied, if not nil, is called for each file that has another fingerprint at its new path, as
-	// it may in a store that renames by copying. It gets the file's old path and both fingerprints.
-	// Calls may be concurrent, and may be made for a rename that then fails.
-	Copied func(path, before, after string)
-	// Presumed, if not nil, is set if the rename succeeds only because the source is gone and
-	// IsResult accepts the target. For a directory, that is no proof.
-	Presumed *bool
-}
-
-// Presume sets *o.Presumed, if the caller has asked for it.
-func (o RenameOptions) Presume() {
-	if o.Presumed != nil {
-		*o.Presumed = true
-	}
-}
-
-// Condition returns what o requires of the target.
-func (o RenameOptions) Condition() Condition {
-	if o.IfReplaces && !o.NoReplace {
-		return Condition{Fingerprint: o.Replaces}
-	}
-	return Condition{Absent: o.NoReplace}
-}
-
-// IsResult reports whether target, the entry at the target of a rename whose source is gone, counts
-// as the result of that rename. A known file must have kept its fingerprint, so there is no proof
-// in a store whose copies get new ones. Any other source has no fingerprint to compare, and any
-// target other than the replaced one counts, if o.Source.Dir does not rule it out.
-func (o RenameOptions) IsResult(target Entry) bool {
-	if o.Source.Fingerprint != "" {
-		return target.Fingerprint == o.Source.Fingerprint
-	}
-	return (target.Dir || !o.Source.Dir) && (o.Replaces == "" || target.Fingerprint != o.Replaces)
-}
-
-// Errors that a store without atomic renames wraps when a directory rename fails. Any other error
-// from a rename means that the source is intact and that no copies remain at the target.
-var (
-	// ErrRenameUnfinished means that the store holds a partial rename. The caller must call Rename
-	// again with the same paths and ID until it returns nil or another error.
-	ErrRenameUnfinished = errors.New("the directory rename is unfinished")
-	// ErrCopiesRemain means that the source is intact, but that the store refused to delete some of
-	// the copies.
-	ErrCopiesRemain = errors.New("copies remain at the target of the rename")
-	// ErrSourceRemains means that the target is complete, but that the store refused to delete some
-	// of the source objects.
-	ErrSourceRemains = errors.New("objects remain at the source of the rename")
-)
-
 // Store is an under store. Paths are relative to its root and separated by "/", without a leading
 // or trailing slash; "" is the root itself. A driver must never let a path escape its root. No
 // operation follows a symbolic link: a link in a non-final component is NotDirectory.
@@ -236,8 +161,8 @@ type Store interface {
 	// Remove removes an object, a symbolic link or an empty directory.
 	Remove(ctx context.Context, path string) error
 	// Rename moves an object or a directory tree, creating the target's parents as needed. It
-	// replaces a target object or an empty target directory. An object store copies and then
-	// deletes, and an interrupted rename continues when it is called again with the same paths.
+	// replaces a target object or an empty target directory. An object store copies, calls o.Commit,
+	// and then deletes. After an error, o.Progress tells how far it got.
 	Rename(ctx context.Context, from, to string, o RenameOptions) error
 	// Mkdir creates a directory and any missing parents. An existing directory is not an error, and
 	// keeps its attributes.

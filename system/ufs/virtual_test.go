@@ -36,6 +36,8 @@ type failingStore struct {
 	calls int
 }
 
+func (*failingStore) POSIX() {}
+
 func (d *failingStore) fails() error {
 	d.calls++
 	d.left--

@@ -37,6 +37,8 @@ type copyOptions struct {
 	small bool
 	// replaces is how the object at the target is stored, if there is one.
 	replaces dfs.Storage
+	// started, if not nil, is set before a request that can change the target.
+	started *bool
 }
 
 // copy copies the object with the key from, and its properties, to the key to. It returns the
@@ -90,6 +92,10 @@ func errSourceChanged(path string) error {
 func (s *Store) commitCopy(ctx context.Context, c *commit, source Object, to string, o copyOptions) (string, error) {
 	c.key = to
 	c.source = source.Key
+	if o.started != nil {
+		*o.started = true
+	}
+
 	c.uncertain = o.resume && o.condition != ufs.Condition{}
 	c.isOwn = func(ctx context.Context, target Object) (bool, error) { return s.sameContent(ctx, source, target) }
 	return c.attempt(ctx, o.condition)

@@ -12,8 +12,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/cespare/xxhash/v2"
-
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
@@ -21,34 +19,30 @@ import (
 
 const (
 	opRename = "rename"
-	// renameMark is the name of an object in the target directory that records the progress of a
-	// directory rename, so that the rename can be resumed. See directoryRename.mark.
+	// renameMark is the name of the object with which a directory rename claims its target, so that
+	// no other rename fills the same directory. See directoryRename.mark.
 	renameMark = ufs.TempPrefix + "rename"
 	// renameParallelism is the number of objects that one rename copies at a time.
 	renameParallelism = 32
-	// maxRenameObjects bounds a directory rename, which keeps about 20 bytes per object in memory.
+	// maxRenameObjects bounds a directory rename, which keeps about 40 bytes per object in memory.
 	maxRenameObjects = 10_000_000
 )
 
-// phase is the progress of a directory rename.
+// phase is the state of a directory rename's claim.
 type phase string
 
 const (
 	notStarted phase = ""
-	claimed    phase = "claimed"  // the target has not been checked since the claim
-	copying    phase = "copying"  // the source is intact
-	deleting   phase = "deleting" // the target is complete
+	claimed    phase = "claimed" // the target has not been checked since the claim
+	copying    phase = "copying" // the target was empty after the claim
 )
 
-// Rename implements ufs.Store with copies followed by deletes.
+// Rename implements ufs.Store. It copies every object, calls o.Commit, and then deletes the sources
+// that still have the versions that it copied. Objects that another program adds to the source or
+// changes there meanwhile stay at the source.
 //
-// An object is copied on the rename's condition, and is then deleted unless it has changed.
-//
-// A directory rename copies every object before it deletes any. If an object cannot be copied, it
-// leaves the source as it was, and removes the copies or returns ufs.ErrCopiesRemain. If it is
-// interrupted, the error wraps ufs.ErrRenameUnfinished, and a call with the same paths and ID
-// continues it. Objects that another program adds to the source or changes there after they were
-// copied stay at the source.
+// The copies of a directory replace nothing. If one fails for good, Rename removes the others.
+// After a transient error, a call with the same paths and ID and with o.Resume continues the rename.
 func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
@@ -58,6 +52,18 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 		if err := s.begin(ctx, opRename, path); err != nil {
 			return err
 		}
+	}
+
+	if o.Progress == nil {
+		o.Progress = &ufs.RenameProgress{}
+	}
+	o.Progress.Started = o.Progress.Started || o.Resume
+
+	r := &directoryRename{s: s, from: from, to: to, o: o}
+	if source := o.Progress.Committed; source != nil && source.Dir {
+		return dfs.Wrap(r.deleteSources(ctx), opRename, from)
+	} else if source != nil {
+		return s.deleteRenamed(ctx, from, to, o)
 	}
 
 	if o.Source.Fingerprint != "" && from != to {
@@ -70,36 +76,24 @@ func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions
 	source, err := s.Stat(ctx, from)
 	switch {
 	case from == to:
-		return dfs.Wrap(err, opRename, from)
 	case err == nil && !source.Dir:
-		return dfs.Wrap(s.renameObject(ctx, source.Size, from, to, o), opRename, from)
-	case err != nil && !dfs.IsKind(err, dfs.NotFound):
-		return unfinishedIf(o.Resume, dfs.Wrap(err, opRename, from))
+		err = s.renameObject(ctx, source.Size, from, to, o)
+	case err == nil, o.Resume && o.Source.Fingerprint == "" && dfs.IsKind(err, dfs.NotFound):
+		err = r.run(ctx, err)
 	}
-
-	r := &directoryRename{s: s, from: from, to: to, o: o, copied: map[uint64]struct{}{}}
-	if err := r.readMark(ctx); err != nil {
-		return unfinishedIf(o.Resume, err)
-	}
-
-	resumed := r.phase == copying || r.phase == deleting
-	if !resumed {
-		if err == nil {
-			err = r.start(ctx)
-		}
-		if err != nil {
-			return dfs.Wrap(r.releaseClaim(ctx, err), opRename, from)
-		}
-	}
-	return r.run(ctx, resumed)
+	return dfs.Wrap(err, opRename, from)
 }
 
-// unfinishedIf marks err with ufs.ErrRenameUnfinished if unfinished is set.
-func unfinishedIf(unfinished bool, err error) error {
-	if !unfinished || err == nil {
-		return err
+// commitRename calls o.Commit, and records its success.
+func commitRename(o ufs.RenameOptions, source ufs.Entry) error {
+	if o.Commit != nil {
+		if err := o.Commit(source); err != nil {
+			return err
+		}
 	}
-	return withCause(err, ufs.ErrRenameUnfinished)
+
+	o.Progress.Committed = &source
+	return nil
 }
 
 // withCause returns err, with its kind and text, such that errors.Is also matches cause.
@@ -126,7 +120,9 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 		}
 	}
 
-	how := copyOptions{condition: o.Condition(), resume: o.Resume, small: sizeBytes <= maxRewriteBytes}
+	how := copyOptions{
+		condition: o.Condition(), resume: o.Resume, small: sizeBytes <= maxRewriteBytes, started: &o.Progress.Started,
+	}
 	if o.Replaces != "" && !o.NoReplace { // Editors save a file like this, and must not decrypt it.
 		target, _, err := s.find(ctx, opRename, s.key(to))
 		if err != nil {
@@ -143,20 +139,35 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 	}
 
 	if err != nil {
+		if !o.Resume && (ufs.IsRenameRefusal(err) || dfs.IsKind(err, dfs.PermissionDenied)) {
+			o.Progress.Started = false
+		}
 		return err
 	}
 	if o.Copied != nil && version != source.Version {
 		o.Copied(from, source.Version, version)
 	}
 
-	if !s.enforced(ctx).Source {
-		now, exists, err := s.find(ctx, opRename, source.Key)
-		if !exists || now.Version != source.Version {
+	err = commitRename(o, ufs.Entry{Size: source.Size, ModTime: source.ModTime, Fingerprint: source.Version})
+	if err != nil {
+		return err
+	}
+	return s.deleteRenamed(ctx, from, to, o)
+}
+
+// deleteRenamed deletes the source of a file's committed rename, unless it has changed.
+func (s *Store) deleteRenamed(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	copied := o.Progress.Committed
+	if o.Resume || !s.enforced(ctx).Source {
+		// In S3 and Swift, a newer object with the same bytes differs only in its time.
+		now, exists, err := s.find(ctx, opRename, s.key(from))
+		if !exists || now.Version != copied.Fingerprint || now.ModTime.Unix() != copied.ModTime.Unix() {
 			return err
 		}
 	}
 
-	if err = s.deleteVersion(ctx, opRename, source.Key, source.Version); err != nil && !transient(err) {
+	err := s.deleteVersion(ctx, opRename, s.key(from), copied.Fingerprint)
+	if err != nil && !transient(err) {
 		return dfs.Errorf(dfs.KindOf(err), opRename, from,
 			"it was copied to %q, but remains at its old name too (%v): allow deletes, or remove it in the store",
 			to, err)
@@ -171,13 +182,9 @@ type directoryRename struct {
 	o        ufs.RenameOptions
 	phase    phase
 
-	mu           sync.Mutex
-	copied       map[uint64]struct{} // the versionOf hash of each source object that has been copied
-	remaining    int                 // source objects that could not be moved in the deleting phase
-	remainingErr error               // the error for the first such object
+	remaining    int   // the number of objects that the store has refused to delete
+	remainingErr error // the error for the first of them
 }
-
-func versionOf(o Object) uint64 { return xxhash.Sum64String(o.Key + "\x00" + o.Version) }
 
 func isMarker(o Object) bool { return strings.HasSuffix(o.Key, "/") && o.Size == 0 }
 
@@ -189,7 +196,7 @@ func transient(err error) bool {
 
 func (r *directoryRename) markKey() string { return r.s.dirKey(r.to) + renameMark }
 
-// mark returns the content of the progress object in phase p.
+// mark returns the content of the claim in phase p.
 func (r *directoryRename) mark(p phase) []byte {
 	return fmt.Appendf(nil, "%s %016x %s", p, r.o.ID, r.from)
 }
@@ -201,7 +208,7 @@ func (r *directoryRename) start(ctx context.Context) error {
 		if err != nil && r.o.Resume {
 			// The obstacle may be an earlier attempt's claim, which has reached the store late.
 			if err := r.readMark(ctx); err != nil {
-				return unfinishedIf(true, err)
+				return err
 			}
 		}
 		if r.phase != claimed {
@@ -216,19 +223,21 @@ func (r *directoryRename) start(ctx context.Context) error {
 	return r.enter(ctx, copying)
 }
 
-// releaseClaim returns the error for a rename that could not start because of err. It deletes the
-// rename's claim, unless another attempt is to follow.
-func (r *directoryRename) releaseClaim(ctx context.Context, err error) error {
-	if r.phase != claimed {
-		return err
+// releaseClaim deletes the claim of a rename that has no copies and has failed with cause, unless
+// another attempt is to follow. It returns the rename's error.
+func (r *directoryRename) releaseClaim(ctx context.Context, cause error) error {
+	if transient(cause) {
+		return cause
 	}
 
-	if !transient(err) {
-		if failed := r.s.deleteHidden(ctx, r.markKey()); transient(failed) {
-			err = failed
+	if r.phase != notStarted {
+		if err := r.s.deleteHidden(ctx, r.markKey()); transient(err) {
+			return err
 		}
 	}
-	return unfinishedIf(transient(err), err)
+
+	r.o.Progress.Started = false
+	return cause
 }
 
 // checkTarget applies the rules of rename(2) and NoReplace to whatever is at the target.
@@ -270,7 +279,7 @@ func (r *directoryRename) errTaken(isDir bool) error {
 	return ufs.CheckReplace(true, isDir, isDir, r.to)
 }
 
-// claim checks the target and creates the progress object if there is none, so that only one of
+// claim checks the target and creates renameMark if there is none, so that only one of
 // several renames to the same target proceeds.
 func (r *directoryRename) claim(ctx context.Context) error {
 	if err := r.checkTarget(ctx); err != nil {
@@ -280,20 +289,21 @@ func (r *directoryRename) claim(ctx context.Context) error {
 		return dfs.Errorf(dfs.NameTooLong, opRename, r.to, "keys have at most %d bytes: shorten the path", maxKeyBytes)
 	}
 
+	r.o.Progress.Started = true
 	c := r.s.putCommit(&Body{Data: r.mark(claimed)})
 	c.key = r.markKey()
 	if _, err := c.attempt(ctx, ufs.Condition{Absent: true}); dfs.IsKind(err, dfs.AlreadyExists) {
 		return r.errTaken(true)
 	} else if err != nil {
-		return unfinishedIf(transient(err), err)
+		return err
 	}
 
 	r.phase = claimed
 	return nil
 }
 
-// readMark sets r.phase from the progress object (renameMark) that an earlier attempt left in the
-// target directory. It ignores the object of any other rename.
+// readMark sets r.phase from the claim that an earlier attempt left in the target directory. It
+// ignores the claim of any other rename.
 func (r *directoryRename) readMark(ctx context.Context) error {
 	if len(r.markKey()) > maxKeyBytes {
 		return nil
@@ -309,7 +319,7 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 	defer func() { _ = body.Close() }()
 
 	content, err := io.ReadAll(io.LimitReader(body, 2*maxKeyBytes))
-	for _, p := range []phase{claimed, copying, deleting} {
+	for _, p := range []phase{claimed, copying} {
 		if bytes.Equal(content, r.mark(p)) {
 			r.phase = p
 		}
@@ -326,65 +336,100 @@ func (r *directoryRename) enter(ctx context.Context, p phase) error {
 	return r.s.convertForBucket(err, opRename, r.markKey())
 }
 
-// run continues the rename from r.phase.
-func (r *directoryRename) run(ctx context.Context, resumed bool) error {
-	err := r.copyAll(ctx, resumed)
-	if err != nil && !transient(err) && r.phase == copying {
-		if failed := r.rollBack(ctx); transient(failed) {
-			return unfinishedIf(true, failed)
-		} else if failed != nil {
-			return withCause(dfs.Errorf(dfs.KindOf(err), opRename, r.from,
-				"%v; the source is intact, but the copies at %q could not be removed: %v",
-				err, r.to, failed), ufs.ErrCopiesRemain)
+// run makes or continues a rename that is not committed. missing is the error for a source that no
+// longer exists, or nil.
+func (r *directoryRename) run(ctx context.Context, missing error) error {
+	if r.o.Resume {
+		if err := r.readMark(ctx); err != nil {
+			return err
 		}
-		return dfs.Errorf(dfs.KindOf(err), opRename, r.from, "nothing was renamed: %v", err)
 	}
 
+	switch {
+	case missing != nil && r.phase == copying:
+		return r.rollBack(ctx, ufs.ErrRenameOvertaken(r.from, r.to))
+	case missing != nil:
+		return r.releaseClaim(ctx, missing)
+	case r.phase != copying:
+		if err := r.start(ctx); err != nil {
+			return r.releaseClaim(ctx, err)
+		}
+	}
+
+	err := r.each(ctx, r.s.keys(ctx, r.s.dirKey(r.from), pageKeys), func(o Object) error { return r.copy(ctx, o) })
 	if err == nil {
 		// Write the target's directory marker, so that an empty directory survives the rename.
 		err = r.s.putMarker(ctx, opRename, r.to)
 	}
-	if err == nil && r.phase == copying {
-		err = r.enter(ctx, deleting)
+	if transient(err) {
+		return err
+	} else if err != nil {
+		return r.rollBack(ctx, err)
 	}
 
-	if err == nil {
-		err = r.deleteAll(ctx, r.from, true, func(o Object) bool {
-			_, copied := r.copied[versionOf(o)]
-			return copied
-		})
+	if err := commitRename(r.o, ufs.Entry{Dir: true}); err != nil {
+		return err
 	}
+	return r.deleteSources(ctx)
+}
 
-	if err == nil && r.remaining == 0 {
-		err = r.s.deleteForeignMarker(ctx, opRename, r.from)
-	}
-
-	if err == nil {
-		if err = r.s.deleteHidden(ctx, r.markKey()); !transient(err) && r.remaining > 0 {
-			err = nil // The store refuses deletes. The progress object can stay, because listings hide it.
+// deleteSources ends a committed rename. It deletes the claim last, so a rename without one is over.
+func (r *directoryRename) deleteSources(ctx context.Context) error {
+	if r.phase == notStarted {
+		if err := r.readMark(ctx); err != nil || r.phase == notStarted {
+			return err
 		}
 	}
 
+	err := r.deleteAll(ctx, r.from, true, func(o Object) (bool, error) {
+		if isBookkeeping(o, r.s.dirKey(r.from)) {
+			return true, nil
+		}
+		return r.isDuplicate(ctx, o, r.from, r.to)
+	})
+	if err == nil && r.remaining == 0 {
+		err = r.s.deleteForeignMarker(ctx, opRename, r.from)
+	}
 	if err != nil {
-		return unfinishedIf(true, err)
+		return err
 	}
 
-	if r.remaining > 0 {
-		return withCause(dfs.Errorf(dfs.UnderStore, opRename, r.from,
+	// If the store refuses deletes, the claim can stay, because listings hide it.
+	err = r.s.deleteHidden(ctx, r.markKey())
+	if r.remaining > 0 && !transient(err) {
+		return dfs.Errorf(dfs.UnderStore, opRename, r.from,
 			"the directory was copied to its new name, but %d objects remain at the old one: %v",
-			r.remaining, r.remainingErr), ufs.ErrSourceRemains)
+			r.remaining, r.remainingErr)
 	}
-	return nil
+	return err
 }
 
-// recordRemaining records a source object that cannot be moved.
-func (r *directoryRename) recordRemaining(err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.remaining++
-	if r.remainingErr == nil {
-		r.remainingErr = err
+// rollBack deletes the copies of a rename that has failed with cause, and returns its error.
+func (r *directoryRename) rollBack(ctx context.Context, cause error) error {
+	unexplained := false
+	err := r.deleteAll(ctx, r.to, true, func(o Object) (bool, error) {
+		if isBookkeeping(o, r.s.dirKey(r.to)) {
+			return false, nil
+		}
+
+		own, err := r.isDuplicate(ctx, o, r.to, r.from)
+		unexplained = unexplained || !own
+		return own, err
+	})
+	if transient(err) {
+		return err
 	}
+
+	if err := cmp.Or(err, r.remainingErr); err != nil {
+		return dfs.Errorf(dfs.KindOf(cause), opRename, r.from,
+			"%v; the source is intact, but the copies at %q could not be removed: %v", cause, r.to, err)
+	}
+
+	err = r.releaseClaim(ctx, dfs.Errorf(dfs.KindOf(cause), opRename, r.from, "nothing was renamed: %v", cause))
+	if unexplained && r.o.Resume {
+		r.o.Progress.Started = true // That may be a copy whose source has changed since.
+	}
+	return err
 }
 
 // each calls do concurrently for the objects, and returns the first error.
@@ -418,120 +463,114 @@ func (r *directoryRename) each(
 	return dfs.Wrap(first, opRename, r.from)
 }
 
-// copyAll copies every source object to the target, skipping those that an earlier attempt copied.
-func (r *directoryRename) copyAll(ctx context.Context, resumed bool) error {
-	source, target := r.s.dirKey(r.from), r.s.dirKey(r.to)
-	remember := func(o Object, copyVersion string) error {
-		if r.o.Copied != nil && copyVersion != "" && copyVersion != o.Version {
-			r.o.Copied(r.s.path(o.Key), o.Version, copyVersion)
-		}
+// isBookkeeping reports whether o is the marker of the directory with the key dir, or a claim on it.
+func isBookkeeping(o Object, dir string) bool {
+	return (o.Key == dir && o.Size == 0) || o.Key == dir+renameMark
+}
 
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.copied[versionOf(o)] = struct{}{}
-		if len(r.copied) > maxRenameObjects {
-			return dfs.Errorf(dfs.InvalidArgument, opRename, r.from, "it has more than %d objects: use a move job",
-				maxRenameObjects)
-		}
+// copy copies the source object o to the target, unless an earlier attempt has done so.
+func (r *directoryRename) copy(ctx context.Context, o Object) error {
+	rest := strings.TrimPrefix(o.Key, r.s.dirKey(r.from))
+	target := Object{Key: r.s.dirKey(r.to) + rest}
+	path := r.s.path(o.Key)
+	switch {
+	case isBookkeeping(o, r.s.dirKey(r.from)):
 		return nil
+	case len(target.Key) > maxKeyBytes:
+		return dfs.Errorf(dfs.NameTooLong, "copy", path, "its new key would have more than %d bytes", maxKeyBytes)
+	case slices.ContainsFunc(strings.Split(rest, "/"), func(name string) bool { return name == "." || name == ".." }):
+		// A proxy that normalizes URLs would redirect the request to another object.
+		return dfs.Errorf(dfs.UnsupportedFeature, "copy", path,
+			`the key has a "." or ".." component: rename it with the store's own tools first`)
 	}
 
-	objects := r.s.keys(ctx, source, pageKeys)
-	if resumed {
-		objects = r.notYetCopied(ctx, objects, remember)
-	}
-
-	return r.each(ctx, objects, func(o Object) (err error) {
-		rest := strings.TrimPrefix(o.Key, source)
-		path := r.s.path(o.Key)
-		copied, version := o, ""
-		switch {
-		case (rest == "" && o.Size == 0) || rest == renameMark:
-			// Do not copy the directory's own marker, or the progress object of an earlier rename.
-		case len(target+rest) > maxKeyBytes:
-			err = dfs.Errorf(dfs.NameTooLong, "copy", path, "its new key would have more than %d bytes", maxKeyBytes)
-		case slices.ContainsFunc(strings.Split(rest, "/"), func(name string) bool {
-			return name == "." || name == ".."
-		}):
-			// A proxy that normalizes URLs would redirect the request to another object.
-			err = dfs.Errorf(dfs.UnsupportedFeature, "copy", path,
-				`the key has a "." or ".." component: rename it with the store's own tools first`)
-		case isMarker(o):
-			err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(strings.TrimPrefix(target+rest, r.s.prefix), "/"))
-		default:
-			copied, version, err = r.s.copy(ctx, o.Key, target+rest, copyOptions{})
-		}
-
-		if dfs.IsKind(err, dfs.NotFound) {
-			if keys, listErr := r.s.firstKeys(ctx, o.Key, 1); listErr != nil {
-				err = listErr
-			} else if slices.Contains(keys, o.Key) {
-				err = dfs.Errorf(dfs.UnderStore, "copy", path,
-					"it is listed but cannot be read, as a broken link is: remove it with the store's own tools first")
-			}
-		}
-
-		switch {
-		case err == nil:
-			return remember(copied, version)
-		case dfs.IsKind(err, dfs.NotFound): // another program removed it
-			return nil
-		case r.phase == deleting && !transient(err):
-			r.recordRemaining(err)
-			return nil
-		}
+	if copied, err := r.isDuplicate(ctx, o, r.from, r.to); copied || err != nil {
 		return err
-	})
-}
-
-// notYetCopied yields the source objects that have no up-to-date copy at the target. It finds them
-// by merging the sorted listings of the source and the target. For each object that is already
-// copied, it calls the function remember instead.
-func (r *directoryRename) notYetCopied(
-	ctx context.Context, sources iter.Seq2[Object, error], remember func(Object, string) error,
-) iter.Seq2[Object, error] {
-	return func(yield func(Object, error) bool) {
-		next, stop := iter.Pull2(r.s.keys(ctx, r.s.dirKey(r.to), pageKeys))
-		defer stop()
-
-		have, listErr, more := next()
-		for o, err := range sources {
-			want := r.s.dirKey(r.to) + strings.TrimPrefix(o.Key, r.s.dirKey(r.from))
-			for err == nil && more && listErr == nil && have.Key < want {
-				have, listErr, more = next()
-			}
-
-			if err == nil {
-				err = listErr
-			}
-
-			if err == nil && have.Key == want && isCopyOf(have, o) {
-				if err = remember(o, have.Version); err == nil {
-					continue
-				}
-			}
-
-			if !yield(o, err) {
-				return
-			}
-		}
 	}
+
+	source := o
+	var err error
+	if isMarker(o) {
+		err = r.s.putMarker(ctx, "copy", strings.TrimSuffix(r.s.path(target.Key), "/"))
+	} else {
+		how := copyOptions{condition: ufs.Condition{Absent: true}, resume: r.o.Resume, small: o.Size <= maxRewriteBytes}
+		source, target.Version, err = r.s.copy(ctx, o.Key, target.Key, how)
+	}
+
+	switch {
+	case err == nil:
+		return r.recordCopy(source, target)
+	case dfs.IsKind(err, dfs.AlreadyExists):
+		return dfs.Errorf(dfs.NotEmpty, "copy", path, "another program has written %q", r.s.path(target.Key))
+	case !dfs.IsKind(err, dfs.NotFound):
+		return err
+	}
+
+	keys, err := r.s.firstKeys(ctx, o.Key, 1)
+	if slices.Contains(keys, o.Key) {
+		return dfs.Errorf(dfs.UnderStore, "copy", path,
+			"it is listed but cannot be read, as a broken link is: remove it with the store's own tools first")
+	}
+	return err // Another program has removed it.
 }
 
-// isCopyOf reports whether target, which this rename wrote, has the current content of source. A
-// copy may get a different version, so a target of equal size that is newer than the source also
-// counts as a copy.
-func isCopyOf(target, source Object) bool {
-	return target.Size == source.Size &&
-		(target.Version == source.Version || (!source.Backdated && target.ModTime.After(source.ModTime)))
+// recordCopy records that target is a copy of source.
+func (r *directoryRename) recordCopy(source, target Object) error {
+	if isMarker(source) {
+		source.Version, target.Version = "", ""
+	}
+	if r.o.Copied != nil && source.Version != target.Version {
+		r.o.Copied(r.s.path(source.Key), source.Version, target.Version)
+	}
+
+	r.o.Progress.AddDuplicate(source.Key, source.Version)
+	if r.o.Progress.AddDuplicate(target.Key, target.Version) > 2*maxRenameObjects && r.o.Progress.Committed == nil {
+		return dfs.Errorf(dfs.InvalidArgument, opRename, r.from, "it has more than %d objects: use a move job",
+			maxRenameObjects)
+	}
+	return nil
+}
+
+// isDuplicate reports whether the directory other has the content of o, an object below dir, under
+// the same name. It asks the store only in a resumed rename, which may have lost track of copies.
+func (r *directoryRename) isDuplicate(ctx context.Context, o Object, dir, other string) (bool, error) {
+	if isMarker(o) {
+		o.Version = ""
+	}
+	if known := r.o.Progress.HasDuplicate(o.Key, o.Version); known || !r.o.Resume {
+		return known, nil
+	}
+
+	key := r.s.dirKey(other) + strings.TrimPrefix(o.Key, r.s.dirKey(dir))
+	if len(key) > maxKeyBytes {
+		return false, nil
+	} else if isMarker(o) {
+		keys, err := r.s.firstKeys(ctx, key, 1) // A server that stores keys as files may refuse a HEAD.
+		return slices.Contains(keys, key), err
+	}
+
+	twin, exists, err := r.s.find(ctx, opRename, key)
+	if !exists {
+		return false, err
+	}
+
+	same, err := r.s.sameContent(ctx, o, twin)
+	if err = r.s.convert(err, opRename, key); dfs.IsKind(err, dfs.NotFound) {
+		return false, nil
+	} else if same && dir == r.from {
+		return true, r.recordCopy(o, twin)
+	}
+	return same, err
 }
 
 // deleteAll deletes the objects below dir that match, right after listing them. Objects that the
-// store refuses to delete are passed to recordRemaining.
+// store refuses to delete are counted in r.remaining.
 //
 // A batch has no conditions. So if spareChanged is set, deleteAll uses batches only on a server
 // that would ignore the condition of a single delete too.
-func (r *directoryRename) deleteAll(ctx context.Context, dir string, spareChanged bool, match func(Object) bool) error {
+func (r *directoryRename) deleteAll(
+	ctx context.Context, dir string, spareChanged bool, match func(Object) (bool, error),
+) error {
 	remove := func(objects []Object) error {
 		batch := !spareChanged
 		if _, ok := r.s.bucket.(BatchDeleter); ok && spareChanged && len(objects) > deleteParallelism {
@@ -543,7 +582,8 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, spareChange
 			if transient(err) {
 				return err
 			} else if err != nil && !dfs.IsKind(err, dfs.NotEmpty) {
-				r.recordRemaining(err)
+				r.remaining++
+				r.remainingErr = cmp.Or(r.remainingErr, err)
 			}
 		}
 		return nil
@@ -552,10 +592,15 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, spareChange
 	var objects, markers []Object
 	listed := 0
 	for o, err := range r.s.keys(ctx, r.s.dirKey(dir), pageKeys) {
+		matches := false
+		if err == nil {
+			matches, err = match(o)
+		}
+
 		switch {
 		case err != nil:
 			return err
-		case !match(o):
+		case !matches:
 		case isMarker(o):
 			markers = append(markers, Object{Key: o.Key})
 		default:
@@ -585,36 +630,6 @@ func (r *directoryRename) deleteAll(ctx context.Context, dir string, spareChange
 	return nil
 }
 
-// rollBack undoes a failed directory rename. It deletes the copies at the target whose originals
-// still exist at the source, and then the progress object (renameMark).
-func (r *directoryRename) rollBack(ctx context.Context) error {
-	originals := map[uint64]struct{}{}
-	for o, err := range r.s.keys(ctx, r.s.dirKey(r.from), pageKeys) {
-		if err != nil {
-			return err
-		}
-		if len(originals) > 2*maxRenameObjects {
-			// Copying stops at maxRenameObjects, so later keys have no copies.
-			break
-		}
-		if rest := strings.TrimPrefix(o.Key, r.s.dirKey(r.from)); rest != "" && rest != renameMark {
-			originals[xxhash.Sum64String(rest)] = struct{}{}
-		}
-	}
-
-	err := r.deleteAll(ctx, r.to, false, func(o Object) bool {
-		_, found := originals[xxhash.Sum64String(strings.TrimPrefix(o.Key, r.s.dirKey(r.to)))]
-		return found
-	})
-	if err == nil {
-		err = r.remainingErr
-	}
-	if err != nil {
-		return err
-	}
-	return r.s.deleteHidden(ctx, r.markKey())
-}
-
 // DeleteTree deletes every key below dir in the object store s, including those that listings hide.
 func DeleteTree(ctx context.Context, s ufs.Store, dir string) error {
 	inner, ok := ufs.As[interface{ self() *Store }](s)
@@ -622,5 +637,5 @@ func DeleteTree(ctx context.Context, s ufs.Store, dir string) error {
 		return dfs.Errorf(dfs.InvalidArgument, "remove", dir, "it is not in an object store")
 	}
 	r := &directoryRename{s: inner.self(), from: dir}
-	return cmp.Or(r.deleteAll(ctx, dir, false, func(Object) bool { return true }), r.remainingErr)
+	return cmp.Or(r.deleteAll(ctx, dir, false, func(Object) (bool, error) { return true, nil }), r.remainingErr)
 }

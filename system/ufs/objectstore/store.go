@@ -18,7 +18,7 @@
 //	Remove            3 for an object, 5 for a directory
 //	RemoveFiles       1 per 1,000 objects
 //	FindVersions      1 per 1,000 versions of adjacent keys
-//	Rename            at most 6 for a small known object; about 14 plus 3 per key for a directory
+//	Rename            at most 6 for a small known object; about 13 plus 3 per key for a directory
 //
 // The HEAD for an exclusive write is saved once the server is known to enforce that condition; see
 // Store.enforced. Any other write sends one, because it needs the properties of what it replaces.
@@ -70,10 +70,8 @@ type Store struct {
 	unwritten   unwrittenRecords
 }
 
-// Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to
-// detect bad credentials or a missing bucket, which is NotFound. The prefix need not exist.
-func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, error) {
-	const op = "open under store"
+// New returns the store at cfg.Prefix in b without sending a request. Drivers call Open.
+func New(h host.Host, b Bucket, cfg Config) *Store {
 	s := &Store{h: h, bucket: b, cfg: cfg, partMemory: host.NewSemaphore(h, maxPartsInFlightBytes)}
 	s.rewriteMemory = host.NewSemaphore(h, maxRewritingBytes)
 	s.measured.running = host.NewSemaphore(h, 1)
@@ -81,7 +79,14 @@ func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, er
 	if cfg.Prefix != "" {
 		s.prefix = cfg.Prefix + "/"
 	}
+	return s
+}
 
+// Open returns the store at cfg.Prefix in b, and takes ownership of b. It lists the prefix once, to
+// detect bad credentials or a missing bucket, which is NotFound. The prefix need not exist.
+func Open(ctx context.Context, h host.Host, b Bucket, cfg Config) (ufs.Store, error) {
+	const op = "open under store"
+	s := New(h, b, cfg)
 	err := ufs.CheckPath(op, cfg.Prefix)
 	if err == nil {
 		_, err = b.List(ctx, Query{Prefix: s.prefix, Delimited: true, Limit: 1})

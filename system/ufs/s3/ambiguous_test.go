@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -138,7 +137,13 @@ func testChangeAppliedDespiteError(t *testing.T) {
 		} else {
 			err = s.Remove(t.Context(), "f")
 		}
-		if content, _ := server.Get(c.written); content != c.content || (err != nil && !dfs.IsKind(err, dfs.Unknown)) {
+
+		want := dfs.Unknown
+		if c.rename {
+			want = dfs.UnderStore // The source is intact, but other programs may have seen its copy.
+		}
+
+		if content, _ := server.Get(c.written); content != c.content || !dfs.IsKind(err, want) {
 			t.Errorf("%s: the bucket has %q, and the error is %v", name, content, err)
 		}
 	}
@@ -167,8 +172,8 @@ func testThrottledChangeIsRepeated(t *testing.T) {
 			return nil
 		})
 
-		if rename { // As if the store's clock were ahead.
-			o := ufs.RenameOptions{Source: source, Resume: true, Began: source.ModTime.Add(-time.Minute)}
+		if rename {
+			o := ufs.RenameOptions{Source: source, Resume: true}
 			err = s.Rename(t.Context(), "f", "g", o)
 		} else {
 			err = s.Remove(t.Context(), "f")
@@ -238,20 +243,24 @@ func testRenameFailures(t *testing.T) {
 	for name, c := range map[string]struct {
 		fail  func(*http.Request) bool
 		reply s3fake.Failure
-		cause error
 		want  []string
+
+		started, committed bool
 	}{
 		"archived object": {
-			fail: isCopy, reply: s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidObjectState"},
-			want: keysBelow("from"),
+			fail:  func(r *http.Request) bool { return r.Method == http.MethodGet },
+			reply: s3fake.Failure{Status: http.StatusForbidden, Code: "InvalidObjectState"},
+			want:  keysBelow("from"),
 		},
-		"error in the body of a 200": {
-			fail: isCopy, reply: s3fake.Failure{Status: http.StatusOK, Code: "InternalError"},
-			cause: ufs.ErrRenameUnfinished,
+		"internal error": {
+			fail:    func(r *http.Request) bool { return r.Method == http.MethodGet },
+			reply:   s3fake.Failure{Status: http.StatusInternalServerError, Code: "InternalError"},
+			started: true,
 		},
 		"locked object": {
-			fail:  func(r *http.Request) bool { return r.Method == http.MethodDelete },
-			reply: s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"}, cause: ufs.ErrSourceRemains,
+			fail:    func(r *http.Request) bool { return r.Method == http.MethodDelete },
+			reply:   s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"},
+			started: true, committed: true,
 			want: append([]string{"from/25", "to/"}, keysBelow("to")...),
 		},
 	} {
@@ -267,15 +276,14 @@ func testRenameFailures(t *testing.T) {
 			return nil
 		})
 
-		err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
+		var progress ufs.RenameProgress
+		err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{Progress: &progress})
 		if err == nil || !strings.Contains(err.Error(), "from/25") {
 			t.Errorf("%s: %v", name, err)
 		}
 
-		for _, cause := range []error{ufs.ErrRenameUnfinished, ufs.ErrSourceRemains, ufs.ErrCopiesRemain} {
-			if errors.Is(err, cause) != (cause == c.cause) {
-				t.Errorf("%s: %v, want cause %v", name, err, c.cause)
-			}
+		if progress.Started != c.started || (progress.Committed != nil) != c.committed {
+			t.Errorf("%s: %v, with started %t and committed %v", name, err, progress.Started, progress.Committed)
 		}
 
 		got := server.Keys()
@@ -285,6 +293,26 @@ func testRenameFailures(t *testing.T) {
 		if !slices.Equal(got, c.want) {
 			t.Errorf("%s: the bucket has %v", name, got)
 		}
+	}
+}
+
+// TestCopyErrorInBody checks that a rename keeps its source if the reply to the copy has the status
+// 200 and an error in its body.
+func TestCopyErrorInBody(t *testing.T) { testenv.Virtual(t, testCopyErrorInBody) }
+
+func testCopyErrorInBody(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("from", "a")
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if isCopy(r) {
+			return &s3fake.Failure{Status: http.StatusOK, Code: "InternalError"}
+		}
+		return nil
+	})
+
+	err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
+	if err == nil || !slices.Contains(server.Keys(), "from") {
+		t.Errorf("%v, and the bucket has %v", err, server.Keys())
 	}
 }
 
@@ -302,8 +330,9 @@ func testRenameReportsCopiesLeft(t *testing.T) {
 		return nil
 	})
 
-	err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
-	if !errors.Is(err, ufs.ErrCopiesRemain) || !slices.Contains(server.Keys(), "to/a") {
+	var progress ufs.RenameProgress
+	err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{Progress: &progress})
+	if err == nil || !progress.Started || !slices.Contains(server.Keys(), "to/a") {
 		t.Errorf("%v, and the bucket has %v", err, server.Keys())
 	}
 }
@@ -322,7 +351,7 @@ func testRenameSparesConcurrentWrites(t *testing.T) {
 	bothCopying.Add(2)
 
 	server.Fail(func(r *http.Request) *s3fake.Failure {
-		if isCopy(r) {
+		if r.Method == http.MethodGet && strings.HasPrefix(r.URL.Path, "/bucket/from/") {
 			bothCopying.Done()
 			bothCopying.Wait()
 		} else if r.Method == http.MethodPut && r.URL.Path == "/bucket/to/" {

@@ -378,7 +378,7 @@ func testBrokenBody(t *testing.T) {
 
 // TestRenameInterruptedAnywhere interrupts a directory rename at each request. It checks that every
 // object exists under its old or new name, and that a second call completes the rename, even if the
-// source directory contains the progress object of an earlier rename.
+// source directory contains the claim of an earlier rename.
 func TestRenameInterruptedAnywhere(t *testing.T) {
 	for name, earlier := range map[string]bool{"first rename": false, "after an interrupted rename": true} {
 		testenv.RunVirtual(t, name, func(t *testing.T) { interruptAnywhere(t, earlier) })
@@ -408,7 +408,8 @@ func interruptAnywhere(t *testing.T, earlier bool) {
 			return nil
 		})
 
-		err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{})
+		var progress ufs.RenameProgress
+		err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{Progress: &progress})
 		server.Fail(nil)
 		cut := requests.Load() >= int64(at)
 		if (err == nil) == cut {
@@ -423,7 +424,9 @@ func interruptAnywhere(t *testing.T, earlier bool) {
 		}
 
 		if cut {
-			if err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{}); err != nil {
+			// A new leader knows only whether the rename was committed.
+			o := ufs.RenameOptions{Resume: true, Progress: &ufs.RenameProgress{Committed: progress.Committed}}
+			if err := s.Rename(t.Context(), "from", "to", o); err != nil {
 				t.Errorf("request %d: resuming: %v, keys %v", at, err, keys)
 			}
 		}

@@ -57,8 +57,12 @@ func Run(ctx context.Context, u *user.User) (err error) {
 	if err != nil {
 		return err
 	}
+
 	if t.bucket {
 		t.store.MakeBucket()
+	}
+	if u.Rand.IntN(2) == 0 {
+		t.store.RenewCopies()
 	}
 
 	t.log("bucket: %v, sync interval: %v", t.bucket, mount.SyncInterval)

@@ -234,6 +234,8 @@ type Request struct {
 	// Stored is the under store's entry for the inode after this mutation, if the caller has seen
 	// it.
 	Stored *ufs.Entry
+	// Rename is the record of a rename that has changed the under store, or nil.
+	Rename *Rename
 	// Overwritten has the permissions of the entry that a write has replaced in the under store, if
 	// the namespace did not have that entry.
 	Overwritten *inodestore.Inode

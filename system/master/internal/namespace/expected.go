@@ -113,23 +113,6 @@ func (e *Evaluator) ExpectObject(
 	})
 }
 
-// ExpectTree records that an unfinished rename may have copied private objects to below the
-// directory p since the given time. A sync makes them private to root.
-func (e *Evaluator) ExpectTree(ctx context.Context, lock *PathLock, p dfs.Path, since time.Time) error {
-	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
-		period := expectedObject{From: since.Add(-expectedSlack).Unix(), Until: e.now().Add(expectedSlack).Unix()}
-		added := spanOf([]expectedObject{period})
-		if f.missing == 0 {
-			t.expect(*f.inode, added)
-			return nil
-		}
-
-		added.Path = ancestor(p, f.missing).Relative(p) + "/" // See expectedBelow.
-		t.expect(*f.deepest, added)
-		return nil
-	})
-}
-
 // expect adds a record to dir, and drops the expired ones.
 func (t *txn) expect(dir inodestore.Inode, added expectedObject) {
 	all := slices.DeleteFunc(expectedIn(&dir), func(x expectedObject) bool {

@@ -34,18 +34,12 @@ func intentKey(session dfs.SessionID, sequence uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(uint64(session)), sequence)
 }
 
-// Subject is what the first attempt of a removal or a rename found in the namespace. It is logged
-// with the intent, so that a retry leaves alone what others have written since. The zero value
-// means that nothing is recorded.
+// Subject is what the first attempt of a removal found in the namespace. It is logged with the
+// intent, so that a retry leaves alone what others have written since. The zero value means that
+// nothing is recorded.
 type Subject struct {
-	File dfs.FileVersion // the entry to be removed or renamed
-	Dir  bool            // a rename moves a directory
-	// TargetInode is the entry that a rename replaces, or 0.
-	TargetInode dfs.InodeID
-	// These are the fingerprints of the under store's objects that a rename moves and
-	// replaces, if they are known.
-	SourceFingerprint, TargetFingerprint string
-	Began                                time.Time // when the first attempt found all that
+	File  dfs.FileVersion // the entry to be removed
+	Began time.Time       // when the first attempt found it
 
 	operation operationDigest // only in the journal; see FindIntent
 }
@@ -58,9 +52,8 @@ func digestOf(op *proto.Operation) operationDigest {
 		return operationDigest{}
 	}
 
-	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %d %d",
+	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %d",
 		op.GetCreateFile().GetPath(), op.GetMakeDirectory().GetPath(), op.GetRemove().GetPath(),
-		op.GetRename().GetSource(), op.GetRename().GetTarget(),
 		op.GetCompleteFile().GetInode(), op.GetCompleteFile().GetVersion()))
 	return operationDigest(sum[:])
 }
@@ -70,10 +63,9 @@ func (s Subject) Superseded(n *inodestore.Inode) bool {
 	return s.File.Inode != 0 && (n.ID != s.File.Inode || (!n.IsDir() && n.Version != s.File.Version))
 }
 
-// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a
-// time, the lengths of the two fingerprints, the target's inode ID, a flag and a digest. The
-// fingerprints and the redo record follow.
-const subjectBytes = 8 + 4 + 8 + 4 + 4 + 8 + 1 + 16
+// subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a time
+// and a digest. The redo record follows.
+const subjectBytes = 8 + 4 + 8 + 16
 
 func encodeIntent(s Subject, plan []byte) []byte {
 	var began int64
@@ -84,12 +76,8 @@ func encodeIntent(s Subject, plan []byte) []byte {
 	value := binary.BigEndian.AppendUint64(nil, uint64(s.File.Inode))
 	value = binary.BigEndian.AppendUint32(value, s.File.Version)
 	value = binary.BigEndian.AppendUint64(value, uint64(began))
-	value = binary.BigEndian.AppendUint32(value, uint32(len(s.SourceFingerprint)))
-	value = binary.BigEndian.AppendUint32(value, uint32(len(s.TargetFingerprint)))
-	value = binary.BigEndian.AppendUint64(value, uint64(s.TargetInode))
-	value = append(value, flags(s.Dir, false))
 	value = append(value, s.operation[:]...)
-	return append(append(value, s.SourceFingerprint+s.TargetFingerprint...), plan...)
+	return append(value, plan...)
 }
 
 // decodeIntent returns zero values for a value that is too short.
@@ -98,22 +86,12 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 		return Subject{}, nil
 	}
 
-	sourceEnd := uint64(binary.BigEndian.Uint32(value[20:]))
-	targetEnd := sourceEnd + uint64(binary.BigEndian.Uint32(value[24:]))
-	rest := value[subjectBytes:]
-	if targetEnd > uint64(len(rest)) {
-		return Subject{}, nil
-	}
-
 	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
-	s.TargetInode = dfs.InodeID(keyID(value[28:36]))
-	s.Dir = value[36] != 0
-	s.operation = operationDigest(value[37:])
+	s.operation = operationDigest(value[20:])
 	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
 		s.Began = time.Unix(0, nanos)
 	}
-	s.SourceFingerprint, s.TargetFingerprint = string(rest[:sourceEnd]), string(rest[sourceEnd:targetEnd])
-	return s, rest[targetEnd:]
+	return s, value[subjectBytes:]
 }
 
 // LogIntent logs r.Subject and that r is about to change an under store, waits until that is
@@ -147,10 +125,7 @@ func (e *Evaluator) LogIntent(ctx context.Context, r *Request, plan []byte) erro
 // new leader, can resume the mutation. Call it before releasing the mutation's path lock. It need
 // not wait for its journal entry, because any later change to the locked paths is applied after
 // that entry.
-func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) { e.ReplaceRedoRecord(ctx, r, nil) }
-
-// ReplaceRedoRecord replaces the redo record of r's intent, if it has one. It does not wait.
-func (e *Evaluator) ReplaceRedoRecord(ctx context.Context, r Request, record []byte) {
+func (e *Evaluator) SuspendIntent(ctx context.Context, r Request) {
 	key := intentKey(r.Session, r.Sequence)
 	// An error means that the leadership epoch has ended.
 	_, _ = e.do(ctx, Request{Lock: r.Lock}, nil, func(t *txn) error {
@@ -159,7 +134,7 @@ func (e *Evaluator) ReplaceRedoRecord(ctx context.Context, r Request, record []b
 		if err == nil && len(plan) == 0 {
 			return errNoRedoRecord
 		}
-		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, record))
+		t.putRecord(inodestore.TableIntent, key, encodeIntent(subject, nil))
 		t.dropAbandonedIntents(r.Session)
 		return nil
 	})

@@ -595,10 +595,7 @@ func testApplyEmptyGroup(t *testing.T) {
 // round-trip.
 func FuzzDecodeRecords(f *testing.F) {
 	f.Add(location{7, "name"}.encode())
-	f.Add(encodeIntent(Subject{
-		File: dfs.FileVersion{Inode: 7, Version: 2}, Began: time.Unix(9, 1),
-		SourceFingerprint: "new", TargetFingerprint: "old",
-	}, []byte("plan")))
+	f.Add(encodeIntent(Subject{File: dfs.FileVersion{Inode: 7, Version: 2}, Began: time.Unix(9, 1)}, []byte("plan")))
 	f.Add(openWrite{location: location{7, "name"}, version: 2, session: 9}.encode())
 	f.Add(openWrite{version: 1, atomic: &proto.CreateFile{Path: "/a/b", Atomic: true}}.encode())
 	f.Add(appendResults(nil, &sessionResults{session: 1, ackedBelow: 3, results: []result{{1, 2, 3, -4}}}))

@@ -11,11 +11,13 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Rename moves a file or directory in one journal entry, with the semantics of rename(2). An open
 // write continues at the new path. onReplaced, if not nil, is called for a replaced file. r.Stored,
-// if not nil, has the fingerprint that the file's content has at its new path.
+// if not nil, has the fingerprint that the file's content has at its new path. The same entry
+// updates or deletes the record r.Rename.
 //
 // It returns NotFound, AlreadyExists, NotEmpty, IsDirectory, NotDirectory or CrossMount.
 func (e *Evaluator) Rename(
@@ -93,7 +95,10 @@ func (e *Evaluator) Rename(
 		if moved.IsDir() {
 			t.subdirs(plan.source.Parent, -1)
 			t.subdirs(moved.Parent, 1)
-			t.deleteRecord(inodestore.TableRename, idKey(uint64(moved.ID)))
+		}
+
+		if err := t.commitRename(r.Rename); err != nil {
+			return err
 		}
 
 		if err := t.relocate(&moved); err != nil {
@@ -117,7 +122,7 @@ func (e *Evaluator) Rename(
 func (e *Evaluator) redirectPersist(r *Request, moved, parent *inodestore.Inode, to dfs.Path, noReplace bool) {
 	// The superuser's rename may replace whatever is at the target. Unless the caller has removed
 	// that from the under store, persisting the file does so.
-	cleared := r.HasIntent && syncsAt(e.m.Mounts(), string(to))
+	cleared := r.Rename != nil && syncsAt(e.m.Mounts(), string(to))
 	moved.Unpublished = (noReplace || cleared || !r.super()) && unpublishedAfterMove(moved)
 	if moved.Persist == dfs.Persisted {
 		return
@@ -366,21 +371,46 @@ func unpublishedAfterMove(n *inodestore.Inode) bool {
 	return n.Unpublished || (!n.IsDir() && n.Persist != dfs.Persisted)
 }
 
-// Rename describes a rename that has begun in an under store and is not yet in the namespace.
-// Directory renames in object stores have such a record, and so do all stopped renames. It outlives
-// the client's session, and every new leader takes it over. The journal entry that finally renames
-// a directory deletes its record.
+// Rename is the record of a rename that changes an under store. It exists from before the first
+// change until after the last, and outlives the client's session. Every new leader locks both paths
+// and continues it.
 type Rename struct {
 	ID        uint64 // see ufs.RenameOptions.ID
 	Source    dfs.InodeID
-	Replaces  string // the fingerprint of the file that was at To, if known
 	From, To  dfs.Path
+	Via       []dfs.Path `json:",omitempty"` // see Evaluator.LockVia
 	NoReplace bool
 	Began     time.Time
-	Stopped   bool // the under store must not be changed further, as after a restore
-	// Session and Sequence identify the client's mutation, so that its retry gets the same result.
+	Stopped   bool `json:",omitempty"` // the under store must not be changed further, as after a restore
+
+	// Stored is the source as the under store has it, or nil if it is not persisted.
+	Stored     *RenamedObject `json:",omitempty"`
+	Replaces   string         `json:",omitempty"` // see ufs.RenameOptions
+	IfReplaces bool           `json:",omitempty"`
+	// Committed is set by the entry that renames the inode, if the under store has yet to delete the
+	// source. It describes what was copied.
+	Committed *RenamedObject `json:",omitempty"`
+
+	// These identify the client's mutation, so that its retry gets the same result.
+	Identity dfs.Identity
 	Session  dfs.SessionID
 	Sequence uint64
+}
+
+// RenamedObject has the fields of a ufs.Entry that identify the source of a rename.
+type RenamedObject struct {
+	Dir         bool      `json:",omitempty"`
+	Size        int64     `json:",omitempty"` // bytes
+	ModTime     time.Time `json:",omitzero"`
+	Fingerprint string    `json:",omitempty"`
+}
+
+// Entry returns o as a ufs.Entry, or nil if o is nil.
+func (o *RenamedObject) Entry() *ufs.Entry {
+	if o == nil {
+		return nil
+	}
+	return &ufs.Entry{Dir: o.Dir, Size: o.Size, ModTime: o.ModTime, Fingerprint: o.Fingerprint}
 }
 
 // BeginRename logs r and waits until it is applied. The caller holds a lock on both paths.
@@ -390,6 +420,23 @@ func (e *Evaluator) BeginRename(ctx context.Context, lock *PathLock, r Rename) e
 		return err
 	}
 	return e.logOwn(ctx, lock, func(t *txn) { t.putRecord(inodestore.TableRename, idKey(uint64(r.Source)), value) })
+}
+
+// commitRename keeps the record r, which may be nil, only if the under store has work left.
+func (t *txn) commitRename(r *Rename) error {
+	if r == nil {
+		return nil
+	}
+
+	key := idKey(uint64(r.Source))
+	if r.Committed == nil {
+		t.deleteRecord(inodestore.TableRename, key)
+		return nil
+	}
+
+	value, err := json.Marshal(r)
+	t.putRecord(inodestore.TableRename, key, value)
+	return err
 }
 
 // EndRename removes the record of a rename, if there is one.

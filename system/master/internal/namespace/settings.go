@@ -176,47 +176,24 @@ func (e *Evaluator) UnloadDirectory(ctx context.Context, lock *PathLock, p dfs.P
 	})
 }
 
-// ProtectRemains adds the directory p, in which a rename has left objects whose settings have moved
-// on, as one that only the superuser can enter.
+// ProtectRemains lets only the superuser enter the directory p, in which a rename has left
+// duplicates of private objects. It adds the directory if the namespace does not have it.
 func (e *Evaluator) ProtectRemains(ctx context.Context, lock *PathLock, p dfs.Path) error {
 	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
-		if f.missing == 1 {
-			n := t.addFromStore(f.deepest, p.Parent(), &ufs.Entry{Name: p.Name(), Dir: true})
-			n.Owner = "root"
-			chmod(n, 0o700)
-		}
-		return nil
-	})
-}
-
-// Quarantined returns a copy of n to which only the superuser has access.
-func Quarantined(n *inodestore.Inode) *inodestore.Inode {
-	mode := uint32(0o600)
-	if n.IsDir() {
-		mode = 0o700
-	}
-
-	after := *n
-	after.Xattr = maps.Clone(n.Xattr)
-	after.Owner, after.Explicit = "root", true
-	chmod(&after, mode)
-	return &after
-}
-
-// HasDefaultAccess reports whether n gives exactly the access that another program's entry would
-// get in the directory parent of an object store.
-func HasDefaultAccess(mount *mounttable.Mount, parent, n *inodestore.Inode) bool {
-	return samePermissions(n, Discovered(mount, parent, ufs.Entry{Dir: n.IsDir()}))
-}
-
-// Quarantine gives only the superuser access to p. The entries of a directory do not change.
-func (e *Evaluator) Quarantine(ctx context.Context, lock *PathLock, p dfs.Path) error {
-	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
-		if f.inode == nil {
+		var n *inodestore.Inode
+		switch {
+		case f.missing == 1:
+			n = t.addFromStore(f.deepest, p.Parent(), &ufs.Entry{Name: p.Name(), Dir: true})
+		case f.missing == 0 && f.inode.IsDir(): // the empty directory that the rename was to replace
+			n = new(*f.inode)
+			n.Xattr = maps.Clone(n.Xattr)
+			t.putInode(n)
+		default:
 			return nil
 		}
 
-		t.putInode(Quarantined(f.inode))
+		n.Owner = "root"
+		chmod(n, 0o700)
 		return nil
 	})
 }

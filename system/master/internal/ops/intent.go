@@ -20,10 +20,10 @@ var probeResumed = host.NewProbe("a new leader resumes an under-store change")
 
 // A leader that fails between changing the under store and logging the change leaves the store
 // ahead of the namespace. Waiting for the client's retry is not enough, because other clients could
-// meanwhile rename a half-removed directory or overwrite the target of a rename. So the intent,
-// which is logged before the store is changed, includes a redo record for as long as the mutation
-// holds its path lock. The next leader reacquires the lock before it serves requests, and finishes
-// the mutation.
+// meanwhile rename a half-removed directory. So the intent, which is logged before the store is
+// changed, includes a redo record for as long as the mutation holds its path lock. The next leader
+// reacquires the lock before it serves requests, and finishes the mutation. Renames have records of
+// their own; see storeRename.
 
 // redoRecord is what a new leader needs to finish a mutation. It is stored as JSON.
 type redoRecord struct {
@@ -32,7 +32,6 @@ type redoRecord struct {
 	Via       []dfs.Path `json:",omitempty"` // see Evaluator.LockVia
 	Operation []byte     // an encoded proto.Operation
 	Began     time.Time
-	Stopped   bool `json:",omitempty"` // see StopIntent
 }
 
 // maxRedoBytes limits the operation in a redo record. A larger one is refused.
@@ -70,31 +69,37 @@ func decodeRedoRecord(logged []byte) (record redoRecord, op *proto.Operation, ok
 }
 
 // resumeIntents finishes the mutations that an earlier leader left incomplete. A mutation whose
-// redo record is stopped, too old or unusable is left to its client's retry.
+// redo record is too old or unusable is left to its client's retry.
 func (x *Executor) resumeIntents(ctx context.Context) error {
 	planned, err := x.State.ResumableIntents()
+	if err != nil {
+		return err
+	}
+
 	for _, intent := range planned {
 		r := namespace.Request{Superuser: x.Superuser, Session: intent.Session, Sequence: intent.Sequence}
-		if !x.resume(r, intent.RedoRecord) {
-			x.Evaluator.SuspendIntent(ctx, r)
+		if x.resume(r, intent.RedoRecord) {
+			continue
+		}
+		if err := StopIntent(ctx, x.Evaluator, intent, x.Superuser); err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }
 
 // current reports whether the redo record p is recent enough to execute. After a long outage, other
 // programs may have changed the under store.
 func (x *Executor) current(p redoRecord) bool {
-	return !p.Stopped && x.Began.Sub(p.Began) < understore.OperationTimeout
+	return x.Began.Sub(p.Began) < understore.OperationTimeout
 }
 
-// resume restarts the mutation in a redo record in a goroutine, or only reconciles it if the record
-// is not current, and reports whether it did either. It does not wait for the path lock, because
-// the old leader held the locks of all redo records at the same time, so they cannot conflict. If
-// the paths are locked, resumeRenames has taken over the mutation; see reconcileRenameIntent.
+// resume restarts the mutation in a redo record in a goroutine if the record is current, and reports
+// whether it did. It does not wait for the path lock, because the old leader held the locks of all
+// redo records at the same time, so they cannot conflict.
 func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	p, op, ok := decodeRedoRecord(logged)
-	if !ok {
+	if !ok || !x.current(p) {
 		return false
 	}
 
@@ -119,13 +124,8 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	}
 
 	r.Identity, r.Lock = p.Identity, lock
-	if !x.current(p) {
-		r.Operation = op
-		x.reconcileInBackground(r, p.Paths[0], func(c *call) error { return reconcileIntent(c, r, p) })
-		return true
-	}
-
 	probeResumed.Reached(x.Host)
+
 	run, _ := x.enter(r)
 	x.Go("resume-intent", func() {
 		ctx, cancel := x.Host.WithTimeout(x.Ctx, timeoutOf(op))
@@ -135,6 +135,46 @@ func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 		x.leave(r, run, res)
 	})
 	return true
+}
+
+// StopIntent keeps leaders from executing the redo record of an intent. The change may have been
+// applied nevertheless, which a sync finds out. The caller serves no requests yet. superuser is as
+// in namespace.Request.
+func StopIntent(ctx context.Context, e *namespace.Evaluator, intent namespace.Intent, superuser string) error {
+	record, op, ok := decodeRedoRecord(intent.RedoRecord)
+	r := namespace.Request{
+		Identity: record.Identity, Superuser: superuser, Session: intent.Session, Sequence: intent.Sequence,
+	}
+
+	if ok && op.GetCompleteFile() != nil {
+		lock, err := e.LockForCommit(ctx, record.Paths[0])
+		if err != nil {
+			return err
+		}
+		defer lock.Unlock()
+
+		r.Lock, r.HasIntent = lock, true
+		if err := reconcileWrite(ctx, e, r, op.GetCompleteFile(), record); err != nil {
+			return err
+		}
+	}
+
+	e.SuspendIntent(ctx, r)
+	return ctx.Err()
+}
+
+// reconcileWrite keeps the object of a write private, in case it was committed. Unlike
+// noteUnconfirmed, it does not let an unpersisted file replace that object, which may by now be
+// another program's.
+func reconcileWrite(
+	ctx context.Context, e *namespace.Evaluator, r namespace.Request, op *proto.CompleteFile, record redoRecord,
+) error {
+	p := record.Paths[0]
+	plan, _ := e.CheckComplete(r, p, op) // A refusal does not undo the commit.
+	if plan.File == nil || (plan.Replaced != nil && namespace.MayBeInStore(plan.Replaced)) {
+		return nil
+	}
+	return e.ExpectObject(ctx, r.Lock, p, plan.File, op.Length, record.Began)
 }
 
 // unlock releases r's path lock. If the mutation failed, unlock first clears its redo record, so

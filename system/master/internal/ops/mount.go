@@ -270,8 +270,7 @@ func unmount(
 	}
 
 	// Check first, so that a refused unmount makes no other operation fail.
-	err := cmp.Or(c.State.DatasetSnapshots().CheckMovable("unmount", p), checkNoRenames(c, p),
-		checkNothingLost(ctx, c, p, op))
+	err := cmp.Or(c.State.DatasetSnapshots().CheckMovable("unmount", p), checkNothingLost(ctx, c, p, op))
 	if err != nil {
 		return nil, err
 	}
@@ -283,6 +282,10 @@ func unmount(
 	defer c.unlock(r)
 
 	// A later leader would resume the interrupted mutations in whatever store it finds at p.
+	if err := dropRenames(ctx, c, r.Lock, p); err != nil {
+		return nil, err
+	}
+
 	intents, err := c.State.ResumableIntents()
 	if err != nil {
 		return nil, err
@@ -314,14 +317,18 @@ func checkNothingLost(ctx context.Context, c *call, p dfs.Path, op *proto.Unmoun
 	return checkPersisted(ctx, c, "unmount", p, "--discard")
 }
 
-// checkNoRenames returns Conflict if the rename of a directory below p will continue. Its objects
-// would stay divided between two names.
-func checkNoRenames(c *call, p dfs.Path) error {
+// dropRenames deletes the records of the renames below p, whose locks lock has broken.
+func dropRenames(ctx context.Context, c *call, lock *namespace.PathLock, p dfs.Path) error {
+	if err := c.Evaluator.AwaitApplied(ctx); err != nil {
+		return err
+	}
+
 	unfinished, err := c.State.Renames()
 	for _, rename := range unfinished {
-		if p.Contains(rename.From) && !rename.Stopped {
-			return dfs.Errorf(dfs.Conflict, "unmount", string(p),
-				"the rename of %q to %q is unfinished: it continues when the store responds", rename.From, rename.To)
+		if err == nil && p.Contains(rename.From) {
+			c.Log.Warn("a forced unmount has interrupted a rename; check both paths in the under store",
+				"from", rename.From, "to", rename.To)
+			err = c.Evaluator.EndRename(ctx, lock, rename)
 		}
 	}
 	return err
