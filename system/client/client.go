@@ -223,9 +223,6 @@ type Consistency int
 const (
 	// Linearizable reads see every change that was acknowledged before they began.
 	Linearizable = Consistency(pb.Consistency_LINEARIZABLE)
-	// Lease reads skip the leader's check that it still has a quorum, if such a check succeeded
-	// within the last 100 ms. They can miss changes that a new leader made within that time.
-	Lease = Consistency(pb.Consistency_LEASE)
 	// Stale reads never wait for the leader to check that it still has a quorum. A leader that is
 	// cut off from the other masters keeps serving them for about master.journal.election.timeout.
 	Stale = Consistency(pb.Consistency_STALE)

@@ -26,7 +26,7 @@ func TestWithConsistency(t *testing.T) {
 				c    *Client
 				want pb.Consistency
 			}{
-				{c, pb.Consistency_LINEARIZABLE}, {c.WithConsistency(Lease), pb.Consistency_LEASE},
+				{c, pb.Consistency_LINEARIZABLE},
 				{stale, pb.Consistency_STALE},
 				{stale.As(dfs.Identity{User: "ann"}), pb.Consistency_LINEARIZABLE},
 				{stale.WithConsistency(Linearizable), pb.Consistency_LINEARIZABLE},

@@ -89,7 +89,7 @@ func (l *Loaded) check() error {
 		oneOf("master.placement", c.Master.Placement, placement.Names()...),
 		tiers(c.Worker.Tiers),
 		within("client.replication.durable", c.Client.Replication.Durable, 1, maxDurable),
-		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "lease", "stale"),
+		oneOf("client.consistency", c.Client.Consistency, "linearizable", "followers", "stale"),
 		parsed("master.root.sync", errorOf(dfs.ParseSyncInterval(c.Master.Root.Sync))),
 		parsed("client.readtype", errorOf(dfs.ParseReadType(c.Client.ReadType))),
 		parsed("client.writetype", errorOf(dfs.ParseWriteType(c.Client.WriteType))),

@@ -310,7 +310,7 @@ type Client struct {
 	User        string        `yaml:"user" doc:"user to act as, which only admins may choose; defaults to the owner of the credential"`
 	Groups      []string      `yaml:"groups" doc:"groups to act with, which only admins may choose"`
 	ReadType    string        `yaml:"readtype" doc:"default read type: CACHE, CACHE_PROMOTE or NO_CACHE"`
-	Consistency string        `yaml:"consistency" doc:"consistency of metadata reads: linearizable, followers (linearizable, served by followers), lease or stale"`
+	Consistency string        `yaml:"consistency" doc:"consistency of metadata reads: linearizable, followers (linearizable, served by followers) or stale"`
 	WriteType   string        `yaml:"writetype" doc:"default write type: CACHE_THROUGH, MUST_CACHE, THROUGH or ASYNC_THROUGH"`
 	Block       ClientBlock   `yaml:"block"`
 	Replication Replication   `yaml:"replication"`

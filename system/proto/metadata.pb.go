@@ -26,22 +26,18 @@ type Consistency int32
 
 const (
 	Consistency_LINEARIZABLE Consistency = 0 // confirm with a quorum after the read has arrived
-	// Accept a confirmation that is up to 100 ms old. The read may miss a new leader's changes.
-	Consistency_LEASE Consistency = 1
-	Consistency_STALE Consistency = 2 // do not confirm leadership
+	Consistency_STALE        Consistency = 1 // do not confirm leadership
 )
 
 // Enum value maps for Consistency.
 var (
 	Consistency_name = map[int32]string{
 		0: "LINEARIZABLE",
-		1: "LEASE",
-		2: "STALE",
+		1: "STALE",
 	}
 	Consistency_value = map[string]int32{
 		"LINEARIZABLE": 0,
-		"LEASE":        1,
-		"STALE":        2,
+		"STALE":        1,
 	}
 )
 
@@ -7035,11 +7031,10 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\bHeldLock\x12(\n" +
 	"\x04lock\x18\x01 \x01(\v2\x14.forebay.v1.FileLockR\x04lock\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x16\n" +
-	"\x06client\x18\x03 \x01(\tR\x06client*5\n" +
+	"\x06client\x18\x03 \x01(\tR\x06client**\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
-	"\x05LEASE\x10\x01\x12\t\n" +
-	"\x05STALE\x10\x02*\xb2\x01\n" +
+	"\x05STALE\x10\x01*\xb2\x01\n" +
 	"\n" +
 	"RecordKind\x12\x1b\n" +
 	"\x17RECORD_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +

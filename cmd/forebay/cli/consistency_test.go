@@ -47,7 +47,6 @@ func testConsistencyReachesTheMaster(t *testing.T) {
 	for value, want := range map[string]string{
 		"linearizable": "LINEARIZABLE, any master: false",
 		"followers":    "LINEARIZABLE, any master: true",
-		"lease":        "LEASE, any master: false",
 		"stale":        "STALE, any master: false",
 	} {
 		environ := []string{fmt.Sprintf("FOREBAY_MASTERS=%s,%s", addresses...), "FOREBAY_CLIENT_CONSISTENCY=" + value}

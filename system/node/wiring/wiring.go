@@ -61,7 +61,7 @@ func ConfigureClient(c *config.Client, cfg client.Config) client.Config {
 // Consistency returns the value of client.consistency, or false if it is the default.
 func Consistency(c *config.Client) (client.Consistency, bool) {
 	level, ok := map[string]client.Consistency{
-		"followers": client.Followers, "lease": client.Lease, "stale": client.Stale,
+		"followers": client.Followers, "stale": client.Stale,
 	}[c.Consistency]
 	return level, ok
 }

@@ -22,9 +22,7 @@ type ReadIndex struct {
 	j     journal.Journal
 	state *namespace.StateMachine
 
-	rounds  Rounds
-	mu      sync.Mutex
-	checked time.Time // when the last successful check began; guarded by mu
+	rounds Rounds
 }
 
 // NewReadIndex returns a ReadIndex for a leader's journal and state machine.
@@ -32,23 +30,11 @@ func NewReadIndex(h host.Host, j journal.Journal, state *namespace.StateMachine)
 	return &ReadIndex{h: h, j: j, state: state}
 }
 
-// leaseAge is how long a successful leadership check stays valid for reads with the consistency
-// LEASE. A leader that has lost its quorum steps down after twice this time.
-const leaseAge = 100 * time.Millisecond
-
 // Await blocks until the applied state may be read with the given consistency. It treats an unknown
 // consistency as LINEARIZABLE.
 func (r *ReadIndex) Await(ctx context.Context, consistency proto.Consistency) error {
-	switch consistency {
-	case proto.Consistency_STALE:
+	if consistency == proto.Consistency_STALE {
 		return ctx.Err()
-	case proto.Consistency_LEASE:
-		r.mu.Lock()
-		age := r.h.Now().Sub(r.checked)
-		r.mu.Unlock()
-		if age >= 0 && age < leaseAge { // The age is negative if the clock was set back.
-			return ctx.Err()
-		}
 	}
 	return r.Wait(ctx)
 }
@@ -122,13 +108,8 @@ func (r *ReadIndex) check() error {
 	defer cancel()
 
 	index := r.j.CommitIndex()
-	begun := r.h.Now()
 	if err := r.j.VerifyLeader(ctx); err != nil {
 		return err
 	}
-
-	r.mu.Lock()
-	r.checked = begun
-	r.mu.Unlock()
 	return r.state.WaitApplied(ctx, index)
 }

@@ -3,7 +3,6 @@ package leadership
 import (
 	"context"
 	"testing"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -31,7 +30,7 @@ func (w *countingJournal) VerifyLeader(context.Context) error {
 }
 
 // TestConsistency checks that, on a leader that has lost its quorum, linearizable reads fail at
-// once, lease reads fail after leaseAge, and stale reads succeed.
+// once, and stale reads succeed.
 func TestConsistency(t *testing.T) {
 	h := hosttest.NewVirtual(1)
 	err := h.Run(func() {
@@ -46,9 +45,8 @@ func TestConsistency(t *testing.T) {
 			}
 		}
 
-		read("before any check", proto.Consistency_LEASE, false)
-		read("after a check", proto.Consistency_LEASE, false)
-		read("after a check", proto.Consistency_STALE, false)
+		read("with a quorum", proto.Consistency_LINEARIZABLE, false)
+		read("with a quorum", proto.Consistency_STALE, false)
 		if w.checks != 1 {
 			t.Errorf("%d checks, want 1", w.checks)
 		}
@@ -56,11 +54,7 @@ func TestConsistency(t *testing.T) {
 		w.cutOff = true
 		read("without a quorum", proto.Consistency_LINEARIZABLE, true)
 		read("without a quorum", proto.Consistency(9), true)
-		_ = h.Sleep(ctx, leaseAge-time.Millisecond)
-		read("at the end of the lease", proto.Consistency_LEASE, false)
-		_ = h.Sleep(ctx, time.Millisecond)
-		read("after the lease", proto.Consistency_LEASE, true)
-		read("after the lease", proto.Consistency_STALE, false)
+		read("without a quorum", proto.Consistency_STALE, false)
 	})
 	if err != nil {
 		t.Error(err)
