@@ -12,22 +12,17 @@ import (
 //
 //   - It is not a replica: block reports and CachedBlocks leave it out.
 //   - It is not pinned. Its file keeps the flag, which applies once the copy becomes ordinary.
-//   - It is in no eviction policy. While it is in demand, it is evicted last, unless extra copies
-//     take too much of the cache or of their share. Otherwise it is evicted first.
-//   - It is still extra after a restart, and not in demand.
-const (
-	// demandPeriod is how long extra copies stay in demand after a read or fill of their file.
-	demandPeriod = 30 * time.Second
-	// Extra copies displace idle data until they take 1/maxExtraShare of the space, and data in use
-	// only until they take 1/minExtraShare. That data, which may be the rest of the same model,
-	// would have to come from the under store again, and an extra copy only from a peer.
-	maxExtraShare = 2
-	minExtraShare = 8
-)
+//   - It is in no eviction policy. See victim for when it is evicted.
+//   - It is still extra after a restart, and is then idle.
+//
+// Extra copies displace data in use only until they take 1/maxExtraShare of their share's bytes.
+// That data would have to come from the under store again, and an extra copy only from a peer. But
+// a relay needs some space, to hold each block until it has passed it on.
+const maxExtraShare = 8
 
-// SetExtra turns a cached block into an extra copy that is not in demand, or into an ordinary one.
-// It ignores a block that is absent, unpersisted or already of that kind. It does no I/O: the
-// evictor saves the change.
+// SetExtra turns a cached block into an idle extra copy, or into an ordinary one. It ignores a
+// block that is absent, unpersisted or already of that kind. It does no I/O: the evictor saves the
+// change.
 func (s *Store) SetExtra(key dfs.BlockID, extra bool) {
 	if !extra && s.Counters.ExtraBytes.Load() == 0 {
 		return
@@ -168,73 +163,30 @@ func (ix *memIndex) accountExtra(f *file, b *block, bytes int64) {
 	}
 }
 
-// accessBlock records a fill or read of a block in its share's usage, and keeps the file's extra
-// copies in demand. The caller must hold mu.
+// accessBlock records a fill or read of a block in its share's usage. The caller must hold mu.
 func (ix *memIndex) accessBlock(ref *Ref, f *file, b *block, cold bool) {
-	u := &f.share.usage
-	now := ix.h.Now()
-	group := directoryKey{role: holdsExtraCopies, pathHash: uint64(f.id.Inode) ^ uint64(f.id.Version)<<40}
 	if b.extra {
-		u.accessExtra(group, b.slot, b.tier, now)
+		f.share.usage.accessExtra(b.slot, b.tier, ix.h.Now())
 	} else {
-		u.access(b.slot, b.place(ref), cold, now)
-	}
-
-	if f.extraBytes > 0 && u.directories[group] != nil {
-		u.directories[group].use(now.Sub(u.epoch))
+		f.share.usage.access(b.slot, b.place(ref), cold, ix.h.Now())
 	}
 }
 
-// accessExtra makes an extra copy the newest of a group.
-func (u *usage) accessExtra(group directoryKey, slot slots.Slot, tierIndex int, at time.Time) {
-	if list, _ := u.listOf(slot); list != nil && list.directory.key == group {
-		u.unlink(list, slot)
-		u.push(list, slot, at.Sub(u.epoch))
-		return
-	}
+// accessExtra makes an extra copy the most recently used one.
+func (u *usage) accessExtra(slot slots.Slot, tierIndex int, at time.Time) {
 	u.remove(slot)
-	u.insert(u.directory(group), slot, tierIndex, at.Sub(u.epoch))
+	u.insert(u.directory(directoryKey{role: holdsExtraCopies}), slot, tierIndex, at.Sub(u.epoch))
 }
 
-// unusedExtra returns an extra copy of one of the shares whose file has not been used for period,
-// if any. The caller must hold mu.
-func (ix *memIndex) unusedExtra(shares []*share, tierIndex int, period time.Duration) (dfs.BlockID, bool) {
+// excessExtra returns the least recently used extra copy of a share in which they exceed
+// maxExtraShare, if any. The caller must hold mu.
+func (ix *memIndex) excessExtra(shares []*share, tierIndex int) (dfs.BlockID, bool) {
 	for _, sh := range shares {
-		if key, ok := sh.usage.unusedFor(period, tierIndex, extraCopies, ix.h.Now(), ix.evictable); ok {
-			return key, true
+		if sh.extraBytes <= sh.used()/maxExtraShare {
+			continue
 		}
-	}
-	return dfs.BlockID{}, false
-}
-
-// oldestExtra returns an extra copy of the least recently used file of a share, if any. The caller
-// must hold mu.
-func (ix *memIndex) oldestExtra(sh *share, tierIndex int) (dfs.BlockID, bool) {
-	if key, ok := ix.unusedExtra([]*share{sh}, tierIndex, tick); ok { // This also orders the queue.
-		return key, true
-	}
-	return sh.usage.first(tierIndex, extraCopies, ix.evictable)
-}
-
-// excessExtra returns an extra copy of the shares that is not in demand, or any if extra copies
-// take more than 1/divisor of the space. The first share is the one that has to give up space. The
-// caller must hold mu.
-func (ix *memIndex) excessExtra(shares []*share, tierIndex int, divisor int64) (dfs.BlockID, bool) {
-	total := ix.counters.ExtraBytes.Load()
-	if total == 0 {
-		return dfs.BlockID{}, false
-	}
-	if key, ok := ix.unusedExtra(shares, tierIndex, demandPeriod); ok {
-		return key, true
-	}
-
-	_, high := ix.watermarks()
-	for i, sh := range shares {
-		crowdsShare := i == 0 && len(ix.shares.all) > 1 && sh.extraBytes > sh.used()/divisor
-		if crowdsShare || total > high/divisor {
-			if key, ok := ix.oldestExtra(sh, tierIndex); ok {
-				return key, true
-			}
+		if key, ok := sh.usage.first(tierIndex, extraCopies, ix.evictable); ok {
+			return key, true
 		}
 	}
 	return dfs.BlockID{}, false

@@ -78,43 +78,53 @@ func (r *extraRig) wantBlocks(what string, f *blockstore.Ref, least, most int) {
 	}
 }
 
-// TestExtraCopiesFollowDemand checks that extra copies enter a full cache, stay while any block of
-// their file is read, and go first afterwards.
-func TestExtraCopiesFollowDemand(t *testing.T) {
+// TestExtraCopiesAreExpendable checks with each policy that extra copies displace idle data, that
+// most of them leave before data in use, and that only idle ones yield to prefetching.
+func TestExtraCopiesAreExpendable(t *testing.T) {
 	for _, policy := range eviction.Names() {
 		runExtraRig(t, policy, policy, func(r *extraRig) {
 			r.add(200*extraBlock, false)
-			model, small := r.add(11*extraBlock, true), r.add(100, true)
-			r.add(100*extraBlock, false)
-			r.wantBlocks("a packed file in demand", small, 1, 1)
+			r.sleep(2 * time.Minute)
+			model, small := r.add(50*extraBlock, true), r.add(100, true)
+			r.wantBlocks("beside idle data", model, 50, 50)
+			r.wantBlocks("a packed file beside idle data", small, 1, 1)
 
-			for range 3 {
-				r.sleep(20 * time.Second)
-				r.s.MarkRead(model, 0)
-				r.add(40*extraBlock, false)
-			}
-			r.wantBlocks("in demand", model, 11, 11)
-			r.wantBlocks("a packed file after demand", small, 0, 0)
+			r.add(200*extraBlock, false)
+			r.wantBlocks("beside data in use", model, 7, 12)
 
-			r.sleep(31 * time.Second)
-			if _, ok := r.s.AdmitSpeculative(ref(99, 20*extraBlock, extraBlock), 19*extraBlock); !ok {
-				r.Error("no space for a prefetch")
+			r.sleep(2 * time.Minute)
+			r.add(40*extraBlock, false)
+			r.wantBlocks("idle", model, 0, 0)
+			r.wantBlocks("an idle packed file", small, 0, 0)
+		})
+
+		runExtraRig(t, policy+" prefetch", policy, func(r *extraRig) {
+			model := r.add(70*extraBlock, true)
+			prefetch := func() bool {
+				_, ok := r.s.AdmitSpeculative(ref(99, 20*extraBlock, extraBlock), 19*extraBlock)
+				return ok
 			}
-			r.wantBlocks("after a prefetch", model, 1, 1)
-			r.add(70*extraBlock, false)
-			r.wantBlocks("after demand", model, 0, 0)
+			if prefetch() {
+				r.Error("a prefetch has displaced extra copies in use")
+			}
+
+			r.sleep(2 * time.Minute)
+			r.s.MarkRead(model, 0)
+			if !prefetch() || !r.s.Has(model, 0) {
+				r.Error("a prefetch must displace the idle copies, and only those")
+			}
 		})
 	}
 }
 
-// TestFloodOfExtraCopies checks how much idle and active data extra copies displace before they
-// displace each other, in the whole cache and in a share of 38 blocks.
+// TestFloodOfExtraCopies checks that extra copies displace idle data, an eighth of the data in use,
+// and then each other, in the whole cache and in a share of 38 blocks.
 func TestFloodOfExtraCopies(t *testing.T) {
 	for _, tc := range []struct {
 		limit  float64
 		unused time.Duration
 		kept   int
-	}{{0, 2 * time.Minute, 25}, {0.5, 2 * time.Minute, 18}, {0, 0, 63}, {0.5, 0, 32}} {
+	}{{0, 2 * time.Minute, 0}, {0.5, 2 * time.Minute, 0}, {0, 0, 63}, {0.5, 0, 32}} {
 		runExtraRig(t, fmt.Sprint(tc), "lru", func(r *extraRig) {
 			if tc.limit > 0 {
 				r.s.SetShares(&proto.ShareTable{Version: 1, Entries: []*proto.ShareTable_Entry{

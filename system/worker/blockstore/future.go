@@ -13,9 +13,6 @@ const (
 	readaheadProtection = 10 * time.Second
 	maxProtectedBytes   = 256 << 20 // for each file
 	maxProtectedFiles   = 1024
-
-	// Times of next use from finishedFrom on mark the blocks that their plans have finished with.
-	finishedFrom = math.MaxInt64 / 2
 )
 
 // futureReads is what the store knows about reads that have not happened yet. It is guarded by the
@@ -50,7 +47,7 @@ func (s *Store) SetFinished(key dfs.BlockID) {
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()
 	s.index.future.finished++
-	s.index.setNextUse(key, math.MaxInt64-s.index.future.finished)
+	s.index.setNextUse(key, math.MaxInt64-s.index.future.finished) // after eviction.Finished
 }
 
 // SetNextUse records when a block, which need not be cached, will be read next. The time has any

@@ -30,8 +30,8 @@ import (
 // Only cold accesses count for a directory, so that a few hot files do not protect all others.
 //
 // The unread blocks of a directory count as a separate directory, so they are idle as soon as the
-// job stops reading what was prefetched. Recovered blocks count as one directory
-// until they are read.
+// job stops reading what was prefetched. Recovered blocks count as one directory until they are
+// read. An extra copy is idle when it has not been accessed itself.
 const (
 	idleAfter            = time.Minute
 	coldAfter            = idleAfter / 2
@@ -104,7 +104,7 @@ const (
 	holdsBlocks
 	holdsDirectories
 	holdsPinnedFiles
-	holdsExtraCopies    // the blocks of one file, or all packed files
+	holdsExtraCopies    // those that have been filled or read
 	holdsUnwantedCopies // extra copies that were recovered or handed over, until they are read
 )
 
@@ -297,18 +297,11 @@ func (u *usage) remove(slot slots.Slot) {
 func (u *usage) idle(
 	tierIndex int, kind queueKind, at time.Time, mayEvict func(dfs.BlockID) bool,
 ) (key dfs.BlockID, found bool) {
-	return u.unusedFor(idleAfter, tierIndex, kind, at, mayEvict)
-}
-
-// unusedFor is like idle, with period in place of idleAfter.
-func (u *usage) unusedFor(
-	period time.Duration, tierIndex int, kind queueKind, at time.Time, mayEvict func(dfs.BlockID) bool,
-) (key dfs.BlockID, found bool) {
 	now := at.Sub(u.epoch)
 	queue := u.queues[tierIndex][kind]
 	for range maxIdleSearchSteps {
 		list, ok := queue.Min()
-		if !ok || now-list.usedAt < period {
+		if !ok || now-list.usedAt < idleAfter {
 			break
 		}
 

@@ -245,14 +245,10 @@ func (ix *memIndex) trackUsage(p *packedFile) {
 	case p.seg.loading:
 		u.insertAs(recoveredRole(p.extra()), p.slot, p.seg.tier)
 	case p.extra():
-		ix.accessPackedExtra(p)
+		u.accessExtra(p.slot, p.seg.tier, ix.h.Now())
 	default:
 		u.access(p.slot, p.place(), true, ix.h.Now())
 	}
-}
-
-func (ix *memIndex) accessPackedExtra(p *packedFile) {
-	p.share.usage.accessExtra(directoryKey{role: holdsExtraCopies}, p.slot, p.seg.tier, ix.h.Now())
 }
 
 func (ix *memIndex) setPackedPin(p *packedFile, pinned bool) {
@@ -340,7 +336,7 @@ func (ix *memIndex) applyRef(ref *Ref, p *packedFile) {
 func (ix *memIndex) touchPacked(ref *Ref, p *packedFile) {
 	ix.applyRef(ref, p)
 	if p.extra() {
-		ix.accessPackedExtra(p)
+		p.share.usage.accessExtra(p.slot, p.seg.tier, ix.h.Now())
 		return
 	}
 

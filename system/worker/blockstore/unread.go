@@ -93,10 +93,7 @@ func (m *spaceManager) evictIdle(own *share, atMax bool, bytes int64) bool {
 				donors = append(donors, own)
 			}
 
-			key, ok := m.index.unusedExtra(donors, tierIndex, demandPeriod)
-			if !ok {
-				key, ok = m.index.idleVictim(donors, tierIndex, true)
-			}
+			key, ok := m.index.idleVictim(donors, tierIndex, true)
 			if !ok {
 				m.index.mu.Unlock()
 				break

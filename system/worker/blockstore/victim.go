@@ -57,63 +57,52 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 	sh.policies[tierIndex].SetCapacity(min(max(bytes-sh.held(), 0), low))
 }
 
-// victim removes the next block to evict from a tier's policies and returns it, if any. It
-// considers the given shares in order, and prefers:
+// victim removes the next block to evict from a tier and returns it, if any. This is the rule of
+// eviction, which docs/guide/caching.md repeats for users.
 //
-//  1. extra copies that are not in demand, or exceed maxExtraShare
-//  2. idle unread blocks and, with the epoch policy or while there is a plan, other idle blocks
-//  3. blocks that a plan has finished with
-//  4. while extra copies exceed minExtraShare, all idle blocks and then those copies
-//  5. the choice of the policy
-//  6. unread blocks, and then extra copies in demand
+// Pins and shares constrain it. A block that is pinned, unpersisted or being read is not evictable.
+// The caller passes the shares that may lose a block, the one furthest above its guarantee first.
+// Their blocks leave in this order:
 //
-// Unless the need is urgent, it spares the sixth kind and, while there is a plan, the fifth: the
-// plan will soon have finished with more blocks. The caller must hold mu.
+//  1. Expendable blocks: idle ones, and then extra copies beyond an eighth of their share.
+//  2. Blocks in use, as the policy chooses. A plan moves blocks within the policy's order.
+//  3. Blocks that await a reader: those that were fetched ahead, and the other extra copies.
+//
+// Unless the need is urgent, it spares what awaits a reader. The caller must hold mu.
 func (ix *memIndex) victim(shares []*share, tierIndex int, urgent bool) (dfs.BlockID, bool) {
-	if key, ok := ix.excessExtra(shares, tierIndex, maxExtraShare); ok {
+	if key, ok := ix.expendableVictim(shares, tierIndex); ok {
 		return key, true
-	}
-
-	planning := len(ix.future.planned) > 0
-	if key, ok := ix.idleVictim(shares, tierIndex, ix.idleFirst || planning); ok {
-		return key, true
-	}
-
-	for _, sh := range shares {
-		if key, ok := sh.policies[tierIndex].EvictNeededFrom(finishedFrom, ix.evictable); ok {
-			return ix.chosen(key, ix.evictable), true
-		}
-	}
-
-	if extra, ok := ix.excessExtra(shares, tierIndex, minExtraShare); ok {
-		if key, ok := ix.idleVictim(shares, tierIndex, true); ok {
-			return key, true
-		}
-		return extra, true
-	}
-
-	if planning && !urgent {
-		return dfs.BlockID{}, false
 	}
 
 	for _, sh := range shares {
 		if sh.bytes[classEvictable] == 0 {
 			continue
 		}
-		if key, ok := ix.policyVictim(sh, tierIndex); ok {
+		if key, ok := ix.policyVictim(sh, tierIndex, urgent); ok {
 			return ix.chosen(key, ix.evictable), true
 		}
 		if !urgent {
 			continue
 		}
-		if key, ok := sh.usage.first(tierIndex, unreadBlocks, ix.evictable); ok {
-			return key, true
-		}
-		if key, ok := ix.oldestExtra(sh, tierIndex); ok {
-			return key, true
+
+		for _, awaiting := range []queueKind{unreadBlocks, extraCopies} {
+			if key, ok := sh.usage.first(tierIndex, awaiting, ix.evictable); ok {
+				return key, true
+			}
 		}
 	}
 	return dfs.BlockID{}, false
+}
+
+// expendableVictim returns an idle block of the shares or else an excess extra copy, if any. A
+// policy other than epoch keeps its idle blocks, unless an extra copy would have to leave instead.
+// The caller must hold mu.
+func (ix *memIndex) expendableVictim(shares []*share, tierIndex int) (dfs.BlockID, bool) {
+	extra, hasExcess := ix.excessExtra(shares, tierIndex)
+	if key, ok := ix.idleVictim(shares, tierIndex, ix.idleFirst || hasExcess); ok {
+		return key, true
+	}
+	return extra, hasExcess
 }
 
 // pinnedVictim is like victim, but may return a pinned block. The caller must hold mu.
@@ -179,9 +168,16 @@ func (ix *memIndex) sinceReread(key dfs.BlockID, now time.Time) time.Duration {
 }
 
 // idleVictim removes an idle block of one of the shares from its policy and returns it, if any. It
-// prefers unread blocks, and takes others only if includeRead is set. The caller must hold mu.
+// prefers extra copies and unread blocks, and takes others only if includeRead is set. The caller
+// must hold mu.
 func (ix *memIndex) idleVictim(shares []*share, tierIndex int, includeRead bool) (dfs.BlockID, bool) {
 	now := ix.h.Now()
+	for _, sh := range shares {
+		if key, ok := sh.usage.idle(tierIndex, extraCopies, now, ix.evictable); ok {
+			return key, true
+		}
+	}
+
 	for _, sh := range shares {
 		mayEvict := func(key dfs.BlockID) bool {
 			if !ix.evictable(key) || ix.future.isPlanned(key) {
@@ -205,9 +201,14 @@ func (ix *memIndex) idleVictim(shares []*share, tierIndex int, includeRead bool)
 }
 
 // policyVictim asks a share's policy for a victim, if possible one that is not being read ahead.
-// Readahead does not displace hot blocks, though. The caller must hold mu.
-func (ix *memIndex) policyVictim(sh *share, tierIndex int) (dfs.BlockID, bool) {
+// Readahead does not displace hot blocks, though. While there is a plan, only an urgent need takes
+// more than its finished blocks, of which it will soon have more. The caller must hold mu.
+func (ix *memIndex) policyVictim(sh *share, tierIndex int, urgent bool) (dfs.BlockID, bool) {
 	policy := sh.policies[tierIndex]
+	if len(ix.future.planned) > 0 && !urgent {
+		return policy.EvictFinished(ix.evictable)
+	}
+
 	protected, now := ix.future.readahead, ix.h.Now()
 	maps.DeleteFunc(protected, func(_ dfs.FileVersion, p protectedBlocks) bool { return now.After(p.until) })
 

@@ -10,9 +10,9 @@ import (
 // known, it evicts the one that is needed last, which is optimal (Belady, "A study of replacement
 // algorithms for a virtual-storage computer", 1966). The base policy manages all other keys.
 //
-// Those other keys are evicted first, because they have no known use. But they keep a share of the
-// cache that equals their share of the recent accesses, up to a half, so that one program's plan
-// does not starve the others.
+// Finished keys are evicted first. Those of the base policy are next, because they have no known
+// use. But they keep a share of the cache that equals their share of the recent accesses, up to a
+// half, so that one program's plan does not starve the others.
 type Planned[K comparable] struct {
 	ScanResistant[K] // of the base policy
 
@@ -30,6 +30,9 @@ type plannedKey[K comparable] struct {
 	at, bytes int64
 	sequence  uint64
 }
+
+// Finished is the first of the times of next use that mark keys which will not be used again.
+const Finished = math.MaxInt64 / 2
 
 const (
 	maxUnplannedShare = 0.5
@@ -105,6 +108,10 @@ func (p *Planned[K]) Len() int { return p.base.Len() + len(p.keys) }
 
 // Evict implements Policy.
 func (p *Planned[K]) Evict(evictable func(K) bool) (K, bool) {
+	if key, ok := p.EvictFinished(evictable); ok {
+		return key, true
+	}
+
 	first, second := p.base.Evict, p.evictPlanned
 	if float64(p.base.Len()) <= min(p.unplanned, maxUnplannedShare)*float64(p.Len()) {
 		first, second = second, first
@@ -115,13 +122,18 @@ func (p *Planned[K]) Evict(evictable func(K) bool) (K, bool) {
 	return second(evictable)
 }
 
-func (p *Planned[K]) evictPlanned(evictable func(K) bool) (K, bool) {
-	return p.EvictNeededFrom(math.MinInt64, evictable)
+// EvictFinished is like Evict, but considers only the finished keys.
+func (p *Planned[K]) EvictFinished(evictable func(K) bool) (K, bool) {
+	return p.evictNeededFrom(Finished, evictable)
 }
 
-// EvictNeededFrom is like Evict, but considers only the keys whose next use is known and not before
+func (p *Planned[K]) evictPlanned(evictable func(K) bool) (K, bool) {
+	return p.evictNeededFrom(math.MinInt64, evictable)
+}
+
+// evictNeededFrom is like Evict, but considers only the keys whose next use is known and not before
 // the given time.
-func (p *Planned[K]) EvictNeededFrom(from int64, evictable func(K) bool) (key K, found bool) {
+func (p *Planned[K]) evictNeededFrom(from int64, evictable func(K) bool) (key K, found bool) {
 	p.byUse.Reverse(func(k *plannedKey[K]) bool {
 		if k.at < from {
 			return false

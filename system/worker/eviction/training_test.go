@@ -115,6 +115,9 @@ func TestPlanned(t *testing.T) {
 		p.Touch(2)
 	}
 
+	next[2] = Finished
+	p.Reschedule(2, 1)
+	evicts(2)
 	evicts(9)
 	evicts(3)
 }
