@@ -443,7 +443,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 	}
 
 	if counts.Failed > 0 {
-		reason := fmt.Sprintf("%d of %d files failed", counts.Failed, max(counts.Found, counts.Failed))
+		reason := fmt.Sprintf("%d of %d files failed", counts.Failed, max(counts.Found, counts.Done+counts.Failed))
 		if k.Name == Consistency {
 			reason = fmt.Sprintf("%d paths differ from the under stores, or could not be compared", counts.Failed)
 		}

@@ -75,6 +75,35 @@ func testRenameKeepsCachedData(t *testing.T) {
 	})
 }
 
+// TestBucketCopiesItsOwnTree checks that the data of a copy within a bucket is not downloaded.
+func TestBucketCopiesItsOwnTree(t *testing.T) { testenv.Virtual(t, testBucketCopiesItsOwnTree) }
+
+func testBucketCopiesItsOwnTree(t *testing.T) {
+	server := s3fake.Start(t)
+	s := newShell(t)
+	s.mountBucket("/b", "s3://bucket", server.Options())
+
+	content := strings.Repeat("x", 6<<20)
+	s.play("/b", "", []step{
+		{line: "fs mkdir AT/d"}, {line: "fs put -w THROUGH - AT/d/large", in: content},
+		{line: "fs put -w THROUGH - AT/d/small", in: "x"}, {line: "fs touch AT/d/empty"},
+	})
+
+	server.Requests()
+	s.play("/b", "", []step{{line: "fs cp -r AT/d AT/e", has: "3 of 3 files done"}})
+	for _, r := range server.Requests() {
+		if strings.HasPrefix(r, "GET ") && strings.HasSuffix(strings.TrimSuffix(r, "?"), "d/large") {
+			t.Errorf("the copy has sent %s", r)
+		}
+	}
+
+	for key, want := range map[string]string{"e/large": content, "e/small": "x", "e/empty": ""} {
+		if got, ok := server.Get(key); !ok || got != want {
+			t.Errorf("%s has %d bytes, want %d", key, len(got), len(want))
+		}
+	}
+}
+
 // TestDoctorReportsConditions checks that a store's missing conditions are advice, not a problem.
 func TestDoctorReportsConditions(t *testing.T) { testenv.Virtual(t, testDoctorReportsConditions) }
 

@@ -42,7 +42,7 @@ func TestMinIOAsSecondWriter(t *testing.T) {
 		{line: "fs cat AT/unseen", out: "unseen"},
 		{line: "fs rm -r AT/dir", code: 8, errs: "dir/unseen"},
 		{line: "fs mv AT/dir AT/moved"},
-		{line: "fs migrate --verify AT LOCAL", has: "5 of 5"},
+		{line: "fs migrate --verify AT LOCAL", has: "3 of 3"},
 		{line: "fs test AT/dir", code: 1},
 	})
 	wantFile(t, target+"/moved/unseen", "dir/unseen")

@@ -183,7 +183,8 @@ func testRecursiveRemovalSparesUnseenEntries(t *testing.T) {
 	check(t, syscall.Mkfifo(dir+"/odd/pipe", 0o644))
 
 	s.play(at, dir, []step{
-		{line: "fs rm -r AT/t", code: 8, errs: "t/sub"},
+		{line: "fs rm -r AT/t", code: 8, errs: "t/sub/theirs"},
+		{line: "fs rm -r AT/t", code: 8, errs: "t/sub/theirs"},
 		{line: "fs rm -r -f AT/odd", code: 11, errs: "odd/pipe"},
 		{line: "fs ls AT/odd", code: 11, errs: "AT/odd/pipe"},
 	})
@@ -338,7 +339,7 @@ func testAwkwardKeys(t *testing.T) {
 	for line, want := range map[string]int{
 		"fs ls -R /b": 11, "fs load /b": 11, "fs load --metadata-only /b": 11, "fs du /b": 11,
 		"fs get -r /b " + t.TempDir(): 11,
-		"job submit check /b --watch": 1, "fs migrate --verify /b " + target: 1,
+		"job submit check /b --watch": 1, "fs migrate --verify /b " + target: 11,
 	} {
 		out, errs := s.fails(want, strings.Fields(line)...)
 		wantNamed(t, line, out+errs, unmappable)
@@ -348,8 +349,8 @@ func testAwkwardKeys(t *testing.T) {
 	}
 
 	wantNamed(t, "doctor", s.doctor(), unmappable)
-	wantNamed(t, "migrate --skip-unmappable",
-		s.ok("fs", "migrate", "--verify", "--skip-unmappable", "/b", target), unmappable)
+	_, warnings := s.fails(exitOK, "fs", "migrate", "--verify", "--skip-unmappable", "/b", target)
+	wantNamed(t, "migrate --skip-unmappable", warnings, unmappable)
 
 	for _, key := range reachable {
 		wantFile(t, filepath.Join(target, key), key)

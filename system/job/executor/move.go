@@ -2,6 +2,7 @@ package executor
 
 import (
 	"context"
+	"strconv"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
@@ -168,8 +169,8 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 	case dfs.IsKind(err, dfs.NotEmpty) && t.job.Spec.Kind == job.Move && t.looksEmpty(ctx, dir):
 		return err // It names the hidden entry, such as a snapshot repository.
 	case dfs.IsKind(err, dfs.NotEmpty) && t.job.Spec.Kind == job.Remove:
-		return dfs.Errorf(dfs.NotEmpty, "remove", string(dir), "an entry was added after the directory was listed: "+
-			"review it with 'forebay fs ls -R --sync 0s' and try again, or use --force")
+		return dfs.Errorf(dfs.NotEmpty, "remove", string(dir), "%s was added after the directory was listed: "+
+			"review it with 'forebay fs ls -R --sync 0s' and try again, or use --force", t.firstInStore(ctx, s))
 	case dfs.IsKind(err, dfs.NotEmpty):
 		return dfs.Errorf(dfs.NotEmpty, "move", string(dir),
 			"an entry was added while the job ran: run the job again to move it")
@@ -177,6 +178,17 @@ func (t *attempt) removeEmpty(ctx context.Context, dir dfs.Path) error {
 		return nil
 	}
 	return err
+}
+
+// firstInStore names an entry that the under store has in dir, for an error message. Unlike a sync,
+// it does not make the entry known, so a repeated removal still spares it.
+func (t *attempt) firstInStore(ctx context.Context, dir *dfs.FileStatus) string {
+	for e, err := range jobclient.For(t.c).StoreEntries(ctx, dir) {
+		if err == nil {
+			return strconv.Quote(string(dir.Path) + "/" + e.Name)
+		}
+	}
+	return "an entry"
 }
 
 // limits is the quota and the cache share of a directory.
