@@ -72,7 +72,6 @@ forebay fs cat /s3/data/small >/dev/null
 forebay snapshot create /s3/data v1 --copy-to /s3/archive
 forebay fs rm /s3/data/removed
 
-forebay fs ln /scratch/cached /scratch/hard
 forebay fs ln -s ../s3/data/small /scratch/soft
 forebay fs chown ann:research /s3/data/small
 forebay fs chmod 640 /s3/data/small

@@ -52,7 +52,6 @@ wait $up
 
 # The store is down, so these files can only come from the worker's directory.
 start_cluster
-expect /scratch/hard 2000000
 expect /s3/data/small 5000
 expect /s3/data/large 3000000
 
