@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -285,6 +286,37 @@ func TestStoppedMigrationThaws(t *testing.T) {
 	m.start()
 	m.wantEnd(proto.JobState_JOB_DONE, m.to)
 	m.wantCopies()
+}
+
+// TestMigrationStepsNeedTheirJob checks that naming a job does not let an executor change a mount
+// in any other way than that job has to.
+func TestMigrationStepsNeedTheirJob(t *testing.T) {
+	m := newMigration(t, Config{Workers: 1})
+	refuse := func(when string, ops ...*proto.ChangeMount) {
+		m.step(when, func(ctx context.Context) error {
+			for _, op := range ops {
+				if err := jobclient.For(m.client).ChangeMount(ctx, op); !dfs.IsKind(err, dfs.PermissionDenied) {
+					t.Errorf("%s: %v: %v", when, op, err)
+				}
+			}
+			return nil
+		})
+	}
+
+	freeze := &proto.ChangeMount{Path: "/m", Migration: 1}
+	swap := &proto.ChangeMount{Path: "/m.migration", Swap: "/m", Migration: 1}
+	refuse("without a job", freeze, swap)
+
+	m.start()
+	refuse("in the first pass", freeze, swap)
+
+	m.reach(passFinal)
+	m.c.Workers[0].Crash()
+	refuse("before the last changes are copied", freeze, swap)
+
+	m.restart(-1, 0)
+	m.wantEnd(proto.JobState_JOB_DONE, m.to)
+	refuse("after the job", freeze, swap)
 }
 
 // TestWritesAcrossMigration checks that a write that begins before the switch and ends after it

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -39,6 +40,35 @@ func (s *Scheduler) startNextPass(e *entry) bool {
 func (s *Scheduler) MayFreeze(id uint64) bool {
 	e, ok := s.jobs.Get(id)
 	return ok && e.runnable() && isSwitching(e.job)
+}
+
+// CheckMigrationStep returns PermissionDenied unless op is the step that its migrate job has to
+// take now. mountAt returns the ID of the under-store mount at a path, or 0.
+func (s *Scheduler) CheckMigrationStep(op *proto.ChangeMount, mountAt func(dfs.Path) dfs.MountID) error {
+	e, ok := s.jobs.Get(op.Migration)
+	if !ok || !e.runnable() || !e.job.Finishing || !isStepOf(e.job, op) {
+		return dfs.Errorf(dfs.PermissionDenied, Migrate, op.Path,
+			"job %d is not a running migration that is due to make this change", op.Migration)
+	}
+
+	spec := e.job.Spec
+	if uint64(mountAt(dfs.MustPath(spec.Paths[0]))) != spec.Migration.SourceMount {
+		return dfs.Errorf(dfs.PermissionDenied, Migrate, spec.Paths[0],
+			"it is no longer the mount for which job %d was submitted", op.Migration)
+	}
+	return nil
+}
+
+// isStepOf reports whether op is the change with which the current pass of j ends.
+func isStepOf(j *proto.Job, op *proto.ChangeMount) bool {
+	spec := j.Spec
+	switch j.Pass {
+	case proto.MigrationPass_MIGRATION_PASS_CATCH_UP:
+		return op.Path == spec.Paths[0] && op.Swap == ""
+	case proto.MigrationPass_MIGRATION_PASS_FINAL:
+		return op.Path == spec.Target && op.Swap == spec.Paths[0] && op.ReadOnly == spec.Migration.ReadOnly
+	}
+	return false
 }
 
 // isSwitching reports whether j is a migration that may have frozen its mount.

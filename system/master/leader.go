@@ -166,7 +166,7 @@ func (m *Master) assemble(l *leader) error {
 	l.executor = ops.New(l.Epoch, ops.Config{
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
-		Secrets: m.cfg.Security.Secrets, Commits: l.commits,
+		Secrets: m.cfg.Security.Secrets, Commits: l.commits, CheckMigrationStep: l.jobs.CheckMigrationStep,
 		DiskFault: func() error { return m.journal.Status().Fault },
 	})
 

@@ -140,7 +140,7 @@ func (t *attempt) freeze(ctx context.Context) error {
 				"it cannot be written to the old store: 'forebay fs persist --status' shows why")
 		}
 	}
-	return jobclient.For(t.c).ChangeMount(ctx, &proto.ChangeMount{Path: string(source), Migration: t.job.Id})
+	return jobclient.For(t.c).ChangeMount(ctx, &proto.ChangeMount{Path: t.job.Spec.Paths[0], Migration: t.job.Id})
 }
 
 // How long one attempt waits for pending writes to reach the old store and for locks to end, and

@@ -1,6 +1,7 @@
 package jobmaster
 
 import (
+	"context"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -26,6 +27,18 @@ func (v *Validator) checkMigration(op string, spec *proto.JobSpec, owner *proto.
 
 	spec.Migration.SourceMount = uint64(mounts.At(source).ID)
 	return v.State.DatasetSnapshots().CheckMovable(op, source, target)
+}
+
+// CheckMigrationStep returns an error unless op is the step that its migrate job has to take now.
+func (j *Service) CheckMigrationStep(ctx context.Context, op *proto.ChangeMount) error {
+	return j.With(ctx, func(_ time.Time, s *job.Scheduler) error {
+		return s.CheckMigrationStep(op, func(p dfs.Path) dfs.MountID {
+			if m := j.State.Mounts().At(p); m != nil {
+				return m.ID
+			}
+			return 0
+		})
+	})
 }
 
 // ThawMounts gives each frozen mount its earlier setting back if its migration has failed, was

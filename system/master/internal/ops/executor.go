@@ -65,6 +65,8 @@ type Config struct {
 	Accesses  *accesstime.Recorder
 	Secrets   *security.Sealer
 	Commits   *commit.Committer
+	// CheckMigrationStep returns an error unless a running migrate job has to make the change now.
+	CheckMigrationStep func(context.Context, *proto.ChangeMount) error
 	// DiskFault, if not nil, returns what is wrong with the master's disks.
 	DiskFault func() error
 	// BlockSizeBytes is the default block size of new files.

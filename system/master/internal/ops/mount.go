@@ -371,6 +371,12 @@ func changeMount(
 
 	change := func(swap dfs.Path, paths ...dfs.Path) (*proto.Result, error) {
 		return c.withLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
+			if op.Migration != 0 {
+				if err := c.CheckMigrationStep(ctx, op); err != nil {
+					return nil, err
+				}
+			}
+
 			if swap != "" {
 				for _, p := range paths {
 					if err := checkNoPendingPersists(c, p, "change mount"); err != nil {
