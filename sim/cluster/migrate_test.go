@@ -217,7 +217,7 @@ func TestFrozenMigrationCopiesOnlyChanges(t *testing.T) {
 }
 
 // TestMigrationKeepsCacheWarm checks that the cached files are hits afterwards, also if the cache
-// cannot hold them twice, and already at the switch if it can.
+// cannot hold them twice.
 func TestMigrationKeepsCacheWarm(t *testing.T) {
 	const cachedFiles = 8 // those in d00 and d01
 	for _, capacity := range []int64{64 << 20, 12 << 20} {
@@ -226,17 +226,12 @@ func TestMigrationKeepsCacheWarm(t *testing.T) {
 		m.runJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/m/d00", "/m/d01"}})
 
 		m.start()
-		m.reach(passFinal)
-		reads := countReads(m.to)
 		m.wantEnd(proto.JobState_JOB_DONE, m.to)
-		if capacity == 64<<20 && reads() != 0 {
-			t.Errorf("%d bytes were cached only after the switch", reads())
-		}
 		if n := m.blocksOnWorkers(); n != cachedFiles {
 			t.Errorf("with %d bytes of cache, the worker has %d blocks", capacity, n)
 		}
 
-		reads = countReads(m.to)
+		reads := countReads(m.to)
 		m.step("read", func(ctx context.Context) (err error) {
 			for i := 0; i < cachedFiles && err == nil; i++ {
 				_, err = m.client.ReadFile(ctx, "/m/"+migrated.Path(i))

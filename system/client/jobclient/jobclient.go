@@ -40,13 +40,6 @@ func (c *Client) CachePaced(ctx context.Context, s *dfs.FileStatus, replicas int
 	return c.data.Cache(ctx, s, replicas, throttle)
 }
 
-// CacheBlocks is like CachePaced, but caches only count blocks, starting at block first.
-func (c *Client) CacheBlocks(
-	ctx context.Context, s *dfs.FileStatus, first, count uint32, replicas int, throttle Throttle,
-) (int64, error) {
-	return c.data.CacheBlocks(ctx, s, first, count, replicas, throttle)
-}
-
 // ChangeMount takes a step of a migration; see pb.ChangeMount.
 func (c *Client) ChangeMount(ctx context.Context, op *pb.ChangeMount) error {
 	_, err := c.view.Mutate(ctx, "migrate", op.Path, &pb.Operation{Kind: &pb.Operation_ChangeMount{ChangeMount: op}},

@@ -53,7 +53,6 @@ type attempt struct {
 	wrong     int64    // files that a check counted as done, but found to differ
 	inService int32    // cached result of inServiceWorkers
 	counted   time.Time
-	cacheRoom *int64            // for a migration, the bytes that it may still cache in advance; nil if not yet known
 	pending   []*dfs.FileStatus // files that await persistence
 
 	counterparts map[dfs.Path]*sharedCounterpart // by source directory
@@ -188,7 +187,7 @@ func (t *attempt) concurrency() int {
 
 // statOptions returns the options for reading the status of the task's files.
 func (t *attempt) statOptions() []client.StatOption {
-	if pass := t.job.Pass; pass == passCatchUp || pass == passCache { // The listing has done any sync.
+	if t.job.Pass == passCache {
 		return []client.StatOption{noSync(), client.WithLocations()}
 	}
 	if kind := t.job.Spec.Kind; kind == job.Consistency || kind == job.Remove || needsOnlyKnownFiles(kind) {

@@ -24,8 +24,7 @@ import (
 const (
 	// passCopy copies and verifies all files, while applications keep writing.
 	passCopy = proto.MigrationPass_MIGRATION_PASS_COPY
-	// passCatchUp copies what has changed during that long pass. It also caches the copies of
-	// cached files, as far as there is room for both. Its final step freezes the mount.
+	// passCatchUp copies what has changed during that long pass. Its final step freezes the mount.
 	passCatchUp = proto.MigrationPass_MIGRATION_PASS_CATCH_UP
 	// passFinal copies the last changes. Its final step makes the trees equal, and switches them.
 	passFinal = proto.MigrationPass_MIGRATION_PASS_FINAL
@@ -42,10 +41,6 @@ func migrateOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, er
 	done, err := t.migrateEntry(ctx, s)
 	if err != nil && t.job.Pass != passFinal && t.isChanging(ctx, s, err) { // The next pass copies it.
 		return outcome{bytes: done.bytes}, nil
-	}
-
-	if err == nil && t.job.Pass == passCatchUp {
-		t.cacheInAdvance(ctx, s)
 	}
 	return done, err
 }

@@ -36,13 +36,6 @@ type Throttle func(ctx context.Context, bytes int64) (spent func(fetched int64),
 func (c *Client) Cache(
 	ctx context.Context, s *dfs.FileStatus, replicas int, throttle Throttle,
 ) (fetched int64, err error) {
-	return c.CacheBlocks(ctx, s, 0, s.Blocks(), replicas, throttle)
-}
-
-// CacheBlocks is Cache for count blocks, starting at block first.
-func (c *Client) CacheBlocks(
-	ctx context.Context, s *dfs.FileStatus, first, count uint32, replicas int, throttle Throttle,
-) (fetched int64, err error) {
 	const op = "cache"
 	switch {
 	case s.IsDir():
@@ -57,9 +50,9 @@ func (c *Client) CacheBlocks(
 	t := newContent(c, s)
 	t.throttle = throttle
 
-	for end := min(first+count, s.Blocks()); first < end && err == nil; first += locateAtOnce {
+	for first := uint32(0); first < s.Blocks() && err == nil; first += locateAtOnce {
 		var n int64
-		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, end-first), max(replicas, 1))
+		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, s.Blocks()-first), max(replicas, 1))
 		fetched += n
 	}
 	return fetched, dfs.Wrap(err, op, string(s.Path))
