@@ -47,9 +47,9 @@ func testMigrateTable(t *testing.T) {
 		{line: "fs mount --read-only --shared --sync 1h AT/m file://LOCAL/old"},
 		// As left by a command that was killed.
 		{line: "fs migrate AT/m file://LOCAL/third --read-only=false --max-requests 1 --background", out: "2\n"},
-		{line: "fs migrate AT/m file://LOCAL/third --verify", code: exitWrongState, errs: "without --verify"},
+		{line: "fs migrate AT/m file://LOCAL/third", code: exitWrongState, errs: "job 2 is already migrating"},
 		{line: "--user eve fs migrate AT/m file://LOCAL/third", code: exitPermission, errs: "superuser"},
-		{line: "fs migrate AT/m file://LOCAL/third", has: "now", errs: "job 2 is already migrating"},
+		{line: "job watch 2", has: "done"},
 		{line: "fs put LOCAL/full/f AT/m/d/more"},
 		{line: "fs unmount AT/m.migration"},
 		{line: "fs migrate AT/m file://LOCAL/fourth --read-only", has: "now"},

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"time"
@@ -38,30 +39,18 @@ func MigrationPass(j *pb.Job) string {
 	return strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 }
 
-// Running returns the unfinished job that migrates m.Path to m.URI, or nil.
-func (m *Migration) Running(ctx context.Context, c *client.Client) (*pb.Job, error) {
-	current, staging, _, err := m.Mounts(ctx, c)
-	if err != nil || current == nil || staging == nil {
-		return nil, err
-	}
-
+// checkNotRunning returns Conflict if an unfinished job migrates m.Path.
+func (m *Migration) checkNotRunning(ctx context.Context, c *client.Client) error {
 	for j, err := range For(c).Jobs(ctx, false) {
 		if err != nil {
-			return nil, err
+			return err
 		}
-		if j.Spec.Kind != job.Migrate || j.Spec.Paths[0] != string(m.Path) {
-			continue
-		}
-
-		target := staging
-		if uint64(current.ID) != j.Spec.Migration.GetSourceMount() { // The job has switched them.
-			target = current
-		}
-		if target.URI == m.URI {
-			return j, nil
+		if j.Spec.Kind == job.Migrate && j.Spec.Paths[0] == string(m.Path) {
+			return dfs.Errorf(dfs.Conflict, "migrate", string(m.Path),
+				"job %d is already migrating it: see 'forebay job watch %d'", j.Id, j.Id)
 		}
 	}
-	return nil, nil
+	return nil
 }
 
 // Mounts returns the mount at m.Path, the temporary mount, and one that is below m.Path. Each is
@@ -102,7 +91,7 @@ func (m *Migration) checkNoSnapshots(ctx context.Context, c *client.Client) erro
 func (m *Migration) Prepare(ctx context.Context, c *client.Client, spec *pb.JobSpec) error {
 	const op = "migrate"
 	c = parts.NoFollow(c)
-	if err := m.checkNoSnapshots(ctx, c); err != nil {
+	if err := cmp.Or(m.checkNotRunning(ctx, c), m.checkNoSnapshots(ctx, c)); err != nil {
 		return err
 	}
 

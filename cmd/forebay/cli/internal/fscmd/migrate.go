@@ -35,7 +35,7 @@ of its files are open.
 
 Ctrl-C cancels the job. If it is canceled or fails, PATH keeps its old store and is writable again,
 and running the command again skips what is already copied. If the command is killed, the job
-continues, and running the command again waits for it.`,
+continues; see 'forebay job'.`,
 		Example: `  forebay fs migrate /data s3://bucket/data -O @s3.keys --verify
   forebay fs unmount /data.migration`,
 	}
@@ -66,7 +66,7 @@ continues, and running the command again waits for it.`,
 			m.ReadOnly = readOnly
 		}
 
-		j, err := startMigration(ctx, con, c, v, m)
+		j, err := startMigration(ctx, c, v, m)
 		if err == nil && j != nil {
 			if err = v.Follow(ctx, c, j); err != nil {
 				explainMigration(ctx, con, h, c, m)
@@ -81,26 +81,9 @@ continues, and running the command again waits for it.`,
 	return cmd
 }
 
-// startMigration returns the job that performs m, which may have been running already. It returns
-// nil if an earlier job has completed m.
-func startMigration(
-	ctx context.Context, con *console.Console, c *client.Client, v *jobcmd.Verb, m *admin.Migration,
-) (*pb.Job, error) {
-	running, err := m.Running(ctx, c)
-	if err != nil {
-		return nil, err
-	}
-
-	if running != nil {
-		if v.Spec.Verify && !running.Spec.Verify {
-			return nil, dfs.Errorf(dfs.Conflict, "migrate", string(m.Path),
-				"job %d is migrating it without --verify: cancel that job first", running.Id)
-		}
-		fmt.Fprintf(con.Err, "forebay: job %d is already migrating %s, with the flags that it was given\n",
-			running.Id, console.Escape(string(m.Path)))
-		return running, nil
-	}
-
+// startMigration submits the job that performs m. It returns nil if an earlier job has already
+// switched the stores.
+func startMigration(ctx context.Context, c *client.Client, v *jobcmd.Verb, m *admin.Migration) (*pb.Job, error) {
 	current, old, _, err := m.Mounts(ctx, c)
 	if err != nil || (current != nil && old != nil && current.URI == m.URI) {
 		return nil, err
