@@ -17,6 +17,7 @@ import (
 
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
 )
 
 const (
@@ -87,7 +88,7 @@ func cachedFiles(c *cluster, n, sizeBytes int) []string {
 	for _, name := range names {
 		status, err := c.setup.Stat(c.Context(), name)
 		c.must(err)
-		_, err = c.setup.Cache(c.Context(), status, 1)
+		_, err = jobclient.For(c.setup).Cache(c.Context(), status, 1, nil)
 		c.must(err)
 	}
 	return names

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
@@ -139,7 +140,7 @@ func (b *testCluster) checkTwoReplicas(ctx context.Context, p dfs.Path) error {
 
 	died := b.c.Worker(1)
 	oneOther := len(blocks[0].Workers) == 1 && blocks[0].Workers[0] != died.ID()
-	_, err = b.client.Cache(ctx, s, 2)
+	_, err = jobclient.For(b.client).Cache(ctx, s, 2, nil)
 	if err == nil && (!oneOther || len(died.Store().CachedBlocks(s.File()).Blocks) == 0) {
 		return fmt.Errorf("%s is only on %v", p, blocks[0].Workers)
 	}

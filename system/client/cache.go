@@ -61,13 +61,3 @@ func (c *Client) LoadMetadata(ctx context.Context, name string, recursive bool) 
 		op = &pb.Load{Path: cmp.Or(result.Resolved.GetPath(), op.Path), Recursive: recursive, Cursor: result.Cursor}
 	}
 }
-
-// Cache makes workers cache the whole file with the given number of replicas, and returns the
-// number of bytes that they fetched from the under store. The data does not pass through the
-// client.
-//
-// It returns Stale if the file has changed, ResourceExhausted if there are too few workers or too
-// little space, and Incomplete if the file is not persisted and has fewer replicas than requested.
-func (c *Client) Cache(ctx context.Context, status *dfs.FileStatus, replicas int) (fetched int64, err error) {
-	return c.p.Data.Cache(ctx, status, replicas, nil)
-}

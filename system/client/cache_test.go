@@ -72,7 +72,7 @@ func testCache(t *testing.T) {
 		copies  int
 		fetched int
 	}{{0, len(want)}, {1, 0}, {2, len(want)}, {3, len(want)}, {3, 0}} {
-		n, err := c.client.Cache(c.ctx, s, test.copies)
+		n, err := jobclient.For(c.client).Cache(c.ctx, s, test.copies, nil)
 		if err != nil || n != int64(test.fetched) {
 			t.Errorf("%d replicas: fetched %d bytes, want %d; err = %v", test.copies, n, test.fetched, err)
 		}
@@ -83,7 +83,7 @@ func testCache(t *testing.T) {
 		}
 	}
 
-	if _, err := c.client.Cache(c.ctx, s, 4); !dfs.IsKind(err, dfs.ResourceExhausted) {
+	if _, err := jobclient.For(c.client).Cache(c.ctx, s, 4, nil); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("Cache with more replicas than workers = %v, want ResourceExhausted", err)
 	}
 
@@ -105,10 +105,10 @@ func testCache(t *testing.T) {
 		})
 	}
 
-	if _, err := c.client.Cache(c.ctx, s, 1); !dfs.IsKind(err, dfs.Unavailable) {
+	if _, err := jobclient.For(c.client).Cache(c.ctx, s, 1, nil); !dfs.IsKind(err, dfs.Unavailable) {
 		t.Errorf("Cache with an unavailable worker = %v, want Unavailable", err)
 	}
-	if n, err := c.client.Cache(c.ctx, s, 1); err != nil || n != 100 {
+	if n, err := jobclient.For(c.client).Cache(c.ctx, s, 1, nil); err != nil || n != 100 {
 		t.Errorf("retried Cache = %d, %v; want 100, nil", n, err)
 	}
 }
@@ -132,7 +132,7 @@ func testCacheRefuses(t *testing.T) {
 		{"/only", 2, dfs.Incomplete}} {
 		s, err := c.client.Stat(c.ctx, string(test.path))
 		c.ok(err)
-		if _, err := c.client.Cache(c.ctx, s, test.copies); (err != nil || test.want != dfs.Unknown) &&
+		if _, err := jobclient.For(c.client).Cache(c.ctx, s, test.copies, nil); (err != nil || test.want != dfs.Unknown) &&
 			!dfs.IsKind(err, test.want) {
 			t.Errorf("%s: %v", test.path, err)
 		}
@@ -142,7 +142,7 @@ func testCacheRefuses(t *testing.T) {
 	other := c.client.As(dfs.Identity{User: "other"})
 	s, err := other.Stat(c.ctx, "/only")
 	c.ok(err)
-	if _, err := other.Cache(c.ctx, s, 1); !dfs.IsKind(err, dfs.PermissionDenied) {
+	if _, err := jobclient.For(other).Cache(c.ctx, s, 1, nil); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("Cache without read permission = %v, want PermissionDenied", err)
 	}
 }
@@ -183,7 +183,7 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 			failed := make([]error, files)
 			for i, s := range all {
 				wg.Go(func() {
-					n, err := c.client.Cache(c.ctx, s, 1)
+					n, err := jobclient.For(c.client).Cache(c.ctx, s, 1, nil)
 					failed[i] = err
 					if err == nil && n != s.Length {
 						t.Errorf("%s: %d bytes fetched, want %d", s.Path, n, s.Length)
@@ -217,7 +217,7 @@ func TestCacheBatchesSmallFiles(t *testing.T) {
 	}
 }
 
-// TestCachePaced checks that CachePaced calls the throttle before each request, reports the fetched
+// TestCachePaced checks that Cache calls the throttle before each request, reports the fetched
 // bytes to it only after a successful request, and stops if the throttle returns an error.
 func TestCachePaced(t *testing.T) { testenv.Virtual(t, testCachePaced) }
 
@@ -249,7 +249,7 @@ func testCachePaced(t *testing.T) {
 		var mu sync.Mutex
 		var turns, got int
 		var asked, took int64
-		n, err := jobclient.For(c.client).CachePaced(c.ctx, s, test.copies, func(
+		n, err := jobclient.For(c.client).Cache(c.ctx, s, test.copies, func(
 			_ context.Context, bytes int64,
 		) (func(int64), error) {
 			mu.Lock()

@@ -266,7 +266,7 @@ func testCacheListedFile(t *testing.T) {
 		{"not persisted, too few replicas", old[1], 2, 0, 1, dfs.Incomplete},
 	} {
 		located = 0
-		n, err := c.client.Cache(c.ctx, test.of, test.copies)
+		n, err := jobclient.For(c.client).Cache(c.ctx, test.of, test.copies, nil)
 		if n != int64(test.fetched) || located != test.asks || (err != nil) != (test.fails != dfs.Unknown) ||
 			(err != nil && !dfs.IsKind(err, test.fails)) {
 			t.Errorf("%s: fetched %d bytes with %d LocateBlocks calls, err = %v", test.name, n, located, err)

@@ -34,9 +34,13 @@ type Throttle = blockio.Throttle
 // PacedBytes is the most that a worker fetches per call of a Throttle.
 const PacedBytes = blockio.PacedBytes
 
-// CachePaced is like client.Client.Cache, with an optional throttle. Data fetched before an error
-// stays cached and is counted.
-func (c *Client) CachePaced(ctx context.Context, s *dfs.FileStatus, replicas int, throttle Throttle) (int64, error) {
+// Cache makes workers cache the whole file with the given number of replicas, and returns the
+// number of bytes that they fetched from the under store, even on error. The data does not pass
+// through the client. throttle may be nil.
+//
+// It returns Stale if the file has changed, ResourceExhausted if there are too few workers or too
+// little space, and Incomplete if the file is not persisted and has fewer replicas than requested.
+func (c *Client) Cache(ctx context.Context, s *dfs.FileStatus, replicas int, throttle Throttle) (int64, error) {
 	return c.data.Cache(ctx, s, replicas, throttle)
 }
 

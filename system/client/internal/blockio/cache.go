@@ -31,7 +31,7 @@ const PacedBytes = 8 << 20
 // under store. An error from a Throttle ends the operation.
 type Throttle func(ctx context.Context, bytes int64) (spent func(fetched int64), err error)
 
-// Cache implements client.Client.Cache. If throttle is not nil, it is called, possibly
+// Cache implements jobclient.Client.Cache. If throttle is not nil, it is called, possibly
 // concurrently, before each piece is fetched.
 func (c *Client) Cache(
 	ctx context.Context, s *dfs.FileStatus, replicas int, throttle Throttle,
