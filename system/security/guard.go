@@ -226,7 +226,8 @@ func (g *Guard) begin(ctx context.Context, method string) (_ *call, err error) {
 // checkScope refuses a restricted credential, unless the call's rule admits those.
 func (c *call) checkScope(scope dfs.Scope) error {
 	if scope.Restricted() && !c.scoped {
-		return scope.Refusal(c.name, "")
+		return dfs.Errorf(dfs.PermissionDenied, c.name, "",
+			"the credential is %v, so it cannot run jobs or administer the cluster: use one without a scope", scope)
 	}
 	return nil
 }
