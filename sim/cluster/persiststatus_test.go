@@ -107,7 +107,7 @@ func TestFailoverReportsNoLostFiles(t *testing.T) {
 }
 
 // TestPersistStatusFollowsNames checks that PersistStatus finds a file that awaits persistence
-// under its new name after a rename, and under each of its hard links, but not after its removal.
+// under its new name after a rename, but not after its removal.
 // This matters because operators take an empty result to mean that it is safe to shut down.
 func TestPersistStatusFollowsNames(t *testing.T) {
 	b := newTestCluster(t, 2, Config{Masters: 1, Workers: 2})
