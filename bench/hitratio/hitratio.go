@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/worker/eviction"
+	"github.com/forebay/forebay/system/worker/missratio"
 )
 
 // Optimum names Belady's algorithm, which evicts the object whose next access is furthest in the
@@ -27,64 +28,39 @@ type Result struct {
 	BytesRatio float64 `json:"byteHitRatio"` // hit ratio weighted by size
 }
 
-// Measure replays a trace against a policy, which is one of eviction.Names or Optimum. It calls the
-// policy as a worker does, with nothing pinned. Objects larger than the cache are never admitted.
+// Measure replays a trace against a policy, which is one of eviction.Names or Optimum, in a modeled
+// cache without overhead or watermarks. Each object is a file with one block.
 func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
-	var p eviction.Policy[int]
-	reread := func(eviction.Key) {}
+	p := eviction.New(policy)
 	if policy == Optimum {
 		b, err := newBelady(t)
 		if err != nil {
 			return Result{}, err
 		}
 		p = b
-	} else if blocks := eviction.New(policy); blocks != nil && policy != "" {
-		p = byObject{blocks}
-		resistance := eviction.ResistanceOf(blocks)
-		resistance.SetCapacity(cacheBytes)
-		reread = resistance.Reread
-	} else {
+	} else if p == nil || policy == "" {
 		return Result{}, fmt.Errorf("unknown policy %q: want one of %v", policy, append(eviction.Names(), Optimum))
 	}
 
 	r := Result{Trace: t.Name, Policy: policy, CacheBytes: cacheBytes, Accesses: t.Len()}
-	cached := make([]bool, len(t.Bytes))
-	used := int64(0)
+	cache := missratio.NewCache(p, missratio.Capacity{HighBytes: float64(cacheBytes), LowBytes: float64(cacheBytes)})
 	read := 0.0
 	found := 0.0
-	err := t.each(func(id int32) error {
+	err := t.each(func(object int32) error {
 		if b, ok := p.(*belady); ok {
 			b.now++
 		}
 
-		bytes := t.Bytes[id]
+		bytes := t.Bytes[object]
 		read += float64(bytes)
-
-		if cached[id] {
-			p.Touch(int(id))
-			reread(blockOf(int(id)))
+		if cache.Read(missratio.Range{Block: blockOf(int(object)), BlockBytes: bytes, To: bytes}).Bytes == 0 {
 			r.Hits++
 			found += float64(bytes)
-			return nil
 		}
 
-		if bytes > cacheBytes {
-			return nil
+		if cache.Overfull() {
+			return fmt.Errorf("bug in policy %s: Evict did not return a cached object", policy)
 		}
-
-		for used+bytes > cacheBytes {
-			victim, ok := p.Evict(func(int) bool { return true })
-			if !ok || !cached[victim] {
-				return fmt.Errorf("bug in policy %s: Evict returned (%d, %v), which is not a cached object",
-					policy, victim, ok)
-			}
-			cached[victim] = false
-			used -= t.Bytes[victim]
-		}
-
-		p.Add(int(id), bytes)
-		cached[id] = true
-		used += bytes
 		return nil
 	})
 
@@ -92,21 +68,11 @@ func Measure(t *Trace, policy string, cacheBytes int64) (Result, error) {
 	return r, err
 }
 
-// byObject presents each object of a trace to a worker's policy as a file with one block.
-type byObject struct{ eviction.Policy[eviction.Key] }
-
 func blockOf(object int) eviction.Key {
 	return eviction.Key{File: dfs.FileVersion{Inode: dfs.InodeID(object)}}
 }
 
-func (p byObject) Add(object int, bytes int64) { p.Policy.Add(blockOf(object), bytes) }
-func (p byObject) Touch(object int)            { p.Policy.Touch(blockOf(object)) }
-func (p byObject) Remove(object int)           { p.Policy.Remove(blockOf(object)) }
-
-func (p byObject) Evict(evictable func(int) bool) (int, bool) {
-	victim, ok := p.Policy.Evict(func(k eviction.Key) bool { return evictable(int(k.File.Inode)) })
-	return int(victim.File.Inode), ok
-}
+func objectOf(key eviction.Key) int { return int(key.File.Inode) }
 
 // Compare measures each policy at each cache size, given as a fraction of the total size of all
 // objects. The results are ordered by policy and then by size.
@@ -167,22 +133,22 @@ func (b *belady) recordAccess(key int) {
 	}
 }
 
-func (b *belady) Add(key int, _ int64) { b.recordAccess(key) }
-func (b *belady) Touch(key int)        { b.recordAccess(key) }
-func (b *belady) Remove(key int)       { delete(b.cached, key) }
-func (b *belady) Len() int             { return len(b.cached) }
+func (b *belady) Add(key eviction.Key, _ int64) { b.recordAccess(objectOf(key)) }
+func (b *belady) Touch(key eviction.Key)        { b.recordAccess(objectOf(key)) }
+func (b *belady) Remove(key eviction.Key)       { delete(b.cached, objectOf(key)) }
+func (b *belady) Len() int                      { return len(b.cached) }
 
 // Evict removes the object whose next access is latest. It skips stale heap entries, which is
 // cheaper than removing them on each access.
-func (b *belady) Evict(func(int) bool) (int, bool) {
+func (b *belady) Evict(func(eviction.Key) bool) (eviction.Key, bool) {
 	for len(b.order) > 0 {
 		last := heap.Pop(&b.order).(nextAccess)
 		if at, ok := b.cached[last.key]; ok && at == last.at {
 			delete(b.cached, last.key)
-			return last.key, true
+			return blockOf(last.key), true
 		}
 	}
-	return 0, false
+	return eviction.Key{}, false
 }
 
 // nextAccess is an object and the index of its next access.

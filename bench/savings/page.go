@@ -34,7 +34,7 @@ func (r *Report) Figures() []plot.Figure {
 	return []plot.Figure{
 		figure("cost", "Cost, including the cache", "dollars a month",
 			func(e Estimate) float64 { return e.Cost.Total }),
-		figure("hits", "Hit ratio, including prefetched data", "reads from the cache (%)",
+		figure("hits", "Hit ratio, without prefetching", "reads from the cache (%)",
 			func(e Estimate) float64 { return 100 * e.HitRatio }),
 		figure("requests", "Requests to the store, including Forebay's own", "requests during the log",
 			func(e Estimate) float64 { return float64(e.Store.Requests()) }),

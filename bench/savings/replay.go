@@ -17,6 +17,9 @@ import (
 	"github.com/forebay/forebay/workloads/trace"
 )
 
+// threads limits the concurrent operations of a replay.
+const threads = 4096
+
 // ReplayConfig configures Compare.
 type ReplayConfig struct {
 	CacheBytes   int64
@@ -38,9 +41,13 @@ type Comparison struct {
 	Delay time.Duration `json:"delayNs"`
 }
 
-// Agrees reports whether both errors are at most 10%.
+// Tolerance is the error, as a fraction, within which the report claims to be for logs that read
+// whole objects.
+const Tolerance = 0.25
+
+// Agrees reports whether both errors are within Tolerance.
 func (c *Comparison) Agrees() bool {
-	return max(math.Abs(c.RequestError()), math.Abs(c.ByteError())) <= 0.1
+	return max(math.Abs(c.RequestError()), math.Abs(c.ByteError())) <= Tolerance
 }
 
 // FellBehind reports whether operations were so slow that they may have bunched up. That changes
@@ -90,7 +97,7 @@ func Compare(ctx context.Context, plan *trace.Plan, c ReplayConfig) (_ *Comparis
 
 	e := report.Caches[0]
 	result := &Comparison{CacheBytes: c.CacheBytes}
-	result.Predicted.Add(e.Fetches, e.Prefetches, e.Metadata, e.Writes, e.Health)
+	result.Predicted.Add(e.Fetches, e.Metadata, e.Writes, e.Health)
 	if err := result.measure(ctx, bed, w, c); err != nil {
 		return nil, err
 	}

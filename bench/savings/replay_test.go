@@ -34,8 +34,9 @@ func compare(t *testing.T, plan *trace.Plan, c ReplayConfig) (*Comparison, error
 	return Compare(t.Context(), plan, c)
 }
 
-// TestPredictionMatchesReplay checks that the predicted requests and bytes are within 10% of those
-// of a real cluster, with caches that are smaller and larger than the data.
+// TestPredictionMatchesReplay checks what the guide claims, on real clusters with caches that are
+// smaller and larger than the data. If whole objects are read, the predicted requests and bytes are
+// within Tolerance. For reads of ranges, the bytes are a lower bound: readahead is not modeled.
 func TestPredictionMatchesReplay(t *testing.T) {
 	binary := testenv.Forebay(t)
 	dir := "/dev/shm" // On a disk, filling one store stalls the clusters of the other cases.
@@ -62,8 +63,11 @@ func TestPredictionMatchesReplay(t *testing.T) {
 				}
 
 				t.Log(c)
-				if !c.Agrees() {
-					t.Error("the prediction is off by more than 10%")
+				if shape.RangeBytes == 0 && !c.Agrees() {
+					t.Errorf("the prediction is off by more than %v%%", 100*Tolerance)
+				}
+				if shape.RangeBytes > 0 && c.ByteError() > 0 {
+					t.Error("the predicted bytes are not a lower bound")
 				}
 			})
 		}

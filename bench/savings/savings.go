@@ -1,9 +1,8 @@
 // Package savings predicts what a bucket's requests would cost behind Forebay with its default
 // settings, and checks such a prediction on a real cluster.
 //
-// The model moves no data, so it handles logs of any volume. It runs the production code for
-// readahead, directory prefetching, eviction, idle data and revalidation in virtual time, and
-// imitates only the steps between them.
+// Reads and writes run through the modeled cache of package missratio, which moves no data, so logs
+// may have any volume. Formulas give the other requests. Prefetching is not modeled.
 package savings
 
 import (
@@ -94,12 +93,16 @@ type Estimate struct {
 	Cost       Cost    `json:"dollarsPerMonth"`
 
 	// These are the parts of Store.
-	Fetches    Traffic `json:"fetches,omitzero"` // misses and readahead
-	Prefetches Traffic `json:"prefetches,omitzero"`
-	Metadata   Traffic `json:"metadata,omitzero"` // lookups, listings and their revalidation
-	Writes     Traffic `json:"writes,omitzero"`
-	Health     Traffic `json:"healthChecks,omitzero"`
-	Unchanged  Traffic `json:"unchanged,omitzero"` // the requests that no cache affects
+	Fetches Traffic `json:"fetches,omitzero"`
+	Overhead
+}
+
+// Overhead holds the requests that do not depend on the size of the cache.
+type Overhead struct {
+	Metadata  Traffic `json:"metadata,omitzero"` // lookups, listings and their revalidation
+	Writes    Traffic `json:"writes,omitzero"`
+	Health    Traffic `json:"healthChecks,omitzero"`
+	Unchanged Traffic `json:"unchanged,omitzero"` // the requests that no cache affects
 }
 
 // Config configures a report.
@@ -149,7 +152,7 @@ func Analyze(ctx context.Context, plan *trace.Plan, c Config) (*Report, error) {
 	}
 
 	r := &Report{Duration: plan.Duration, Prices: c.Prices}
-	unchanged, err := r.countDirect(ctx, plan)
+	overhead, err := r.count(ctx, plan, c.SyncInterval)
 	if err != nil {
 		return nil, err
 	}
@@ -159,13 +162,13 @@ func Analyze(ctx context.Context, plan *trace.Plan, c Config) (*Report, error) {
 		sizes = r.defaultSizes()
 	}
 
-	const maxParallel = 4 // Each model has its own copy of the namespace.
+	const maxParallel = 4 // Each model needs memory for all objects.
 	r.Caches = make([]Estimate, len(sizes))
 	err = workloads.Parallel(ctx, host.NewReal(), min(runtime.GOMAXPROCS(0), maxParallel), len(sizes),
 		func(ctx context.Context, i int) error {
-			e, err := predict(ctx, plan, sizes[i], c.SyncInterval, c.stepper(plan.Operations()*len(sizes)))
-			e.Unchanged = unchanged
-			e.Store.Add(e.Fetches, e.Prefetches, e.Metadata, e.Writes, e.Health, e.Unchanged)
+			e, err := predict(ctx, plan, sizes[i], c.stepper(plan.Operations()*len(sizes)))
+			e.Overhead = overhead
+			e.Store.Add(e.Fetches, e.Metadata, e.Writes, e.Health, e.Unchanged)
 			e.Cost = c.Prices.monthly(e.Store, r.Duration, e.CacheBytes)
 			r.Caches[i] = e
 			return err
@@ -175,7 +178,7 @@ func Analyze(ctx context.Context, plan *trace.Plan, c Config) (*Report, error) {
 	}
 
 	r.Answer = r.answer()
-	r.Assumptions = assumptions(plan, c, unchanged)
+	r.Assumptions = assumptions(plan, c, overhead.Unchanged)
 	return r, nil
 }
 
@@ -196,8 +199,8 @@ var oneRequest = [...]Traffic{
 	trace.Delete: {Deletes: 1},
 }
 
-// countDirect describes the trace itself, and returns the part that a cache does not change.
-func (r *Report) countDirect(ctx context.Context, plan *trace.Plan) (unchanged Traffic, _ error) {
+// count describes the trace itself, and returns the overhead that it has with any cache.
+func (r *Report) count(ctx context.Context, plan *trace.Plan, syncInterval time.Duration) (Overhead, error) {
 	for _, f := range plan.Files {
 		if f.Initial || f.Changed {
 			r.Objects++
@@ -205,21 +208,27 @@ func (r *Report) countDirect(ctx context.Context, plan *trace.Plan) (unchanged T
 		}
 	}
 
+	overhead := Overhead{Health: healthChecks(plan.Duration)}
+	metadata := newRevalidation(plan, syncInterval)
 	for o, err := range plan.All() {
 		if err := cmp.Or(err, ctx.Err()); err != nil {
-			return unchanged, err
+			return Overhead{}, err
 		}
 
 		t := oneRequest[o.Request]
 		t.Bytes = o.Sent
 		r.NoCache.Store.Add(t)
 		if o.Op == trace.Other || o.Op == trace.Copy {
-			unchanged.Add(t)
+			overhead.Unchanged.Add(t)
 		}
+
+		overhead.Writes.Add(writeRequests(o))
+		metadata.add(o)
 	}
 
 	r.NoCache.Cost = r.Prices.monthly(r.NoCache.Store, r.Duration, 0)
-	return unchanged, nil
+	overhead.Metadata = metadata.finish()
+	return overhead, nil
 }
 
 // defaultSizes returns consecutive powers of two up to one that holds all the data. The hot part of

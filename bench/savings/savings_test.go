@@ -56,12 +56,52 @@ func TestByHand(t *testing.T) {
 		}
 
 		// There are 4 first and 120 periodic health checks, and the first lookup has a listing.
-		want := Traffic{Gets: 256, Heads: test.heads, Lists: 125, Bytes: gigabyte + 125*300}
-		cost := 730*(float64(256+test.heads)*0.0004/1000+125*0.005/1000+test.transfer) + 2*0.08
+		want := Traffic{Gets: 257, Heads: test.heads, Lists: 125, Bytes: gigabyte + 125*300}
+		cost := 730*(float64(257+test.heads)*0.0004/1000+125*0.005/1000+test.transfer) + 2*0.08
 		e := r.Caches[0]
 		if e.Store != want || e.HitRatio != 0.8 || math.Abs(e.Cost.Total-cost) > 0.005 ||
 			r.NoCache.Store != (Traffic{Gets: 5, Bytes: 5 * gigabyte}) || !strings.Contains(r.Answer, test.answer) {
 			t.Errorf("want %+v for $%.2f, got\n%v", want, cost, r)
+		}
+	}
+}
+
+// TestRevalidation checks each clause of the formula, in a bucket of 10 pages.
+func TestRevalidation(t *testing.T) {
+	// requests returns a request for each of n objects in each of some directories.
+	requests := func(second int, op string, dirs, n int) (text string) {
+		for i := range dirs * n {
+			text += fmt.Sprintf("%d,%s,d%d/%d,1\n", second, op, i%dirs, i/dirs)
+		}
+		return text
+	}
+
+	var others strings.Builder
+	for i := range 9500 {
+		fmt.Fprintf(&others, "1000,put,other/%d,1\n", i)
+	}
+
+	for name, test := range map[string]struct {
+		log          string
+		sync         time.Duration
+		heads, lists int64
+	}{
+		"few objects":       {requests(0, "get", 1, 3) + requests(5, "get", 1, 3), time.Minute, 3, 3},
+		"a second interval": {requests(0, "get", 1, 3) + requests(60, "get", 1, 3), time.Minute, 6, 3},
+		"never":             {requests(0, "get", 1, 3) + requests(900, "get", 1, 3), dfs.SyncNever, 3, 3},
+		"always":            {requests(0, "get", 1, 1) + requests(0, "get", 1, 1), 0, 2, 1},
+		"auto grows":        {"0,get,a,1\n300,get,a,1\n500,get,a,1\n", dfs.SyncAuto, 2, 1},
+		"a directory":       {requests(0, "get", 1, 100) + requests(60, "get", 1, 100), time.Minute, 8, 6},
+		"a listing":         {"0,list,d0,\n" + requests(60, "get", 1, 2), time.Minute, 2, 1},
+		"many directories":  {requests(0, "get", 100, 2) + requests(60, "get", 100, 2), time.Minute, 80, 60},
+	} {
+		r, err := analyze(t, "time,op,key,size\n"+test.log+others.String(),
+			Config{CacheBytes: []int64{gigabyte}, SyncInterval: test.sync})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := r.Caches[0].Metadata; got.Heads != test.heads || got.Lists != test.lists {
+			t.Errorf("%s: got %+v, want %d HEADs and %d LISTs", name, got, test.heads, test.lists)
 		}
 	}
 }
@@ -77,7 +117,7 @@ func TestShapes(t *testing.T) {
 		}
 
 		small, large := r.Caches[0], r.Caches[1]
-		if large.Fetches.Bytes+large.Prefetches.Bytes > r.DataBytes || large.HitRatio <= small.HitRatio {
+		if large.Fetches.Bytes > r.DataBytes || large.HitRatio <= small.HitRatio {
 			t.Errorf("%s:\n%v", shape.Name, r)
 		}
 	}
@@ -107,13 +147,13 @@ func TestSmallHotSet(t *testing.T) {
 	}
 }
 
-// TestCancel checks that a canceled prediction does not finish the read of a huge file.
+// TestCancel checks that a canceled prediction stops.
 func TestCancel(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 
 	plan := planOf(t, "key,offset,length\na,1,1000000000")
-	e, err := predict(ctx, plan, gigabyte, dfs.SyncNever, func() {})
+	e, err := predict(ctx, plan, gigabyte, func() {})
 	if !errors.Is(err, context.Canceled) || e.Fetches.Bytes > 0 {
 		t.Errorf("fetched %d bytes: %v", e.Fetches.Bytes, err)
 	}

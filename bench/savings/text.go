@@ -72,9 +72,11 @@ func assumptions(plan *trace.Plan, c Config, unchanged Traffic) []string {
 	}
 
 	all := []string{
-		"The bucket holds only the objects that the log names. Others in the same directories make listings longer, " +
-			"and prefetching can then fetch up to eight unread small objects for each one that is read.",
-		"All reads and writes go through one Forebay client and one under-store mount, with the sync interval " +
+		"Prefetching is not modeled. It raises the hit ratio, and can fetch data that is never read: up to eight " +
+			"small objects for each one that is read, and the next parts of an object that is read in ranges.",
+		"The bucket holds only the objects that the log names. Others make listings longer.",
+		revalidationFormula,
+		"All reads and writes go through one under-store mount, with the sync interval " +
 			interval + " and otherwise the default settings.",
 		"The cache starts empty. A month's cost repeats that start, so a short log understates the savings.",
 		fmt.Sprintf("Prices: $%v per 1,000 GETs or HEADs, $%v per 1,000 LISTs or PUTs, $%v per GB from the store, "+
@@ -134,8 +136,7 @@ func (r *Report) causeTable() table {
 	}
 	return table{"Where the money goes with " + size(e.CacheBytes), [][]string{
 		trafficHeader("cost a month"),
-		row("misses and readahead", e.Fetches),
-		row("directory prefetching", e.Prefetches),
+		row("misses", e.Fetches),
 		row("lookups and revalidation", e.Metadata),
 		row("writes and removals", e.Writes),
 		row("health checks", e.Health),

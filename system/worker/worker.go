@@ -51,8 +51,8 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/internal/handover"
 	"github.com/forebay/forebay/system/worker/internal/membership"
-	"github.com/forebay/forebay/system/worker/internal/missratio"
 	"github.com/forebay/forebay/system/worker/internal/peers"
+	"github.com/forebay/forebay/system/worker/missratio"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -254,12 +254,12 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 // newEstimator returns a miss-ratio estimator that treats all tiers as one cache.
 func newEstimator(c blockstore.Config, store *blockstore.Store) *missratio.Estimator {
-	model := missratio.Config{Eviction: c.Policy, PageSpace: store.PageSpace}
+	model := missratio.Capacity{PageSpace: store.PageSpace()}
 	for _, t := range c.Tiers {
 		model.HighBytes += cmp.Or(t.High, tier.DefaultHigh) * float64(t.CapacityBytes)
 		model.LowBytes += cmp.Or(t.Low, tier.DefaultLow) * float64(t.CapacityBytes)
 	}
-	return missratio.New(model)
+	return missratio.NewEstimator(c.Policy, model)
 }
 
 // ID returns the worker's ID, which is stable across restarts.

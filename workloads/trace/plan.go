@@ -42,7 +42,6 @@ type File struct {
 	Name    string // a valid relative path
 	Initial bool   // the file exists before the trace starts
 	Changed bool   // the trace writes or removes it
-	Ranged  bool   // the trace may read only a part of it
 	Size    int64  // before the trace starts
 	Written int64  // the most bytes that the trace has put into it at any time
 
@@ -296,7 +295,6 @@ func (h *history) read(e *Event) error {
 func (h *history) learnSize(e *Event, end int64) {
 	f := &h.Files[e.Object]
 	if e.Op == Read {
-		f.Ranged = f.Ranged || e.Offset > 0 || (e.Length != Unknown && e.Length != e.Size)
 		if e.Offset == Unknown && e.Length != e.Size {
 			h.UnknownOffsets++
 		}

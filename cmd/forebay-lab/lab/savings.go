@@ -34,7 +34,8 @@ func savingsCommand() *cobra.Command {
 		Short: "Predict from a bucket's access logs what Forebay would save",
 		Long: `Find out whether Forebay would lower a bucket's bill, and which cache size is best. The command
 predicts the hit ratio, requests, bytes and cost at several sizes, including Forebay's own requests
-for prefetching, revalidation and health checks. It prints tables, and writes a page with plots.
+for revalidation and health checks, but not its prefetching. It prints tables, and writes a page
+with plots.
 
 LOGS are files, directories, or - for standard input.
 ` + traceFormatsHelp + `

@@ -14,13 +14,13 @@ import (
 // also checks the condition with a HEAD. A measurement thus only saves requests, and a store works
 // without one.
 
-// ChecksPerMeasurement is the number of HEADs after which a store measures its server. That keeps
+// checksPerMeasurement is the number of HEADs after which a store measures its server. That keeps
 // the cost of measuring, about ten requests, away from processes that write little.
-const ChecksPerMeasurement = 32
+const checksPerMeasurement = 32
 
-// MaxUncheckedBytes is the longest body whose condition is left to the server alone. A server may
+// maxUncheckedBytes is the longest body whose condition is left to the server alone. A server may
 // refuse a longer one by closing the connection, which leaves the outcome unknown.
-const MaxUncheckedBytes = 256 << 10
+const maxUncheckedBytes = 256 << 10
 
 // wrongVersion is a well-formed version that no object has.
 const wrongVersion = "00000000000000000000000000000001"
@@ -45,7 +45,7 @@ func (s *Store) enforced(ctx context.Context) ufs.Enforcement {
 	}
 
 	n := s.measured.checks.Add(1)
-	if n >= ChecksPerMeasurement && n&(n-1) == 0 {
+	if n >= checksPerMeasurement && n&(n-1) == 0 {
 		inBackground(ctx, s.h, func(ctx context.Context) { _, _ = s.measure(ctx, false) })
 	}
 	return ufs.Enforcement{}
@@ -57,7 +57,7 @@ func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition) boo
 	if c == (ufs.Condition{}) {
 		return false
 	}
-	if len(body.Data) > MaxUncheckedBytes {
+	if len(body.Data) > maxUncheckedBytes {
 		return true
 	}
 

@@ -23,17 +23,25 @@ func (c *Config) isSmall(g geometry) bool {
 	return g.length > 0 && g.length < min(c.PackBelowBytes, g.blockSize)
 }
 
-// PageSpace estimates the bytes that a persisted page of the given length takes on a full tier. For
-// a packed file, that includes its part of the overhead of segments, or of the dead records.
-func (s *Store) PageSpace(length int64, isWholeFile bool) int64 {
-	if !isWholeFile || length >= s.config.PackBelowBytes {
-		return pageUsage(length)
-	}
+// PageSpace returns a function that estimates the bytes that a persisted page takes on a full tier
+// of the given capacity. For a packed file, that includes its part of the overhead of segments, or
+// of the dead records.
+func PageSpace(packBelowBytes, capacityBytes int64) func(length int64, isWholeFile bool) int64 {
+	return func(length int64, isWholeFile bool) int64 {
+		if !isWholeFile || length >= packBelowBytes {
+			return pageUsage(length)
+		}
 
-	bytes := packedUsage(length)
-	overhead := segmentOverheadBytes / max(s.index.segmentBytes(len(s.tiers)-1)/bytes, 1)
-	dead := min(int64(float64(bytes)*deadWhenFull), diskBlockBytes) // Longer records leave holes.
-	return bytes + max(overhead, dead)
+		bytes := packedUsage(length)
+		overhead := segmentOverheadBytes / max(segmentBytesFor(capacityBytes)/bytes, 1)
+		dead := min(int64(float64(bytes)*deadWhenFull), diskBlockBytes) // Longer records leave holes.
+		return bytes + max(overhead, dead)
+	}
+}
+
+// PageSpace calls the function of that name for the store's slowest tier.
+func (s *Store) PageSpace() func(length int64, isWholeFile bool) int64 {
+	return PageSpace(s.config.PackBelowBytes, s.tiers[len(s.tiers)-1].Capacity())
 }
 
 // fillPacked caches a whole small file, and reports whether it is now cached. It waits at most wait

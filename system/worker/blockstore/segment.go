@@ -182,7 +182,11 @@ func (p *packedFile) spec() recordSpec {
 }
 
 func (ix *memIndex) segmentBytes(tierIndex int) int64 {
-	return min(ix.tiers[tierIndex].Capacity()/minSegments, maxSegmentBytes)
+	return segmentBytesFor(ix.tiers[tierIndex].Capacity())
+}
+
+func segmentBytesFor(capacityBytes int64) int64 {
+	return min(capacityBytes/minSegments, maxSegmentBytes)
 }
 
 // newSegment returns a segment that is not in the index yet.

@@ -22,9 +22,9 @@ import (
 	"context"
 	"time"
 
+	"github.com/forebay/forebay/system/client/internal/prefetch"
+	"github.com/forebay/forebay/system/client/internal/readahead"
 	"github.com/forebay/forebay/system/client/internal/session"
-	"github.com/forebay/forebay/system/client/prefetch"
-	"github.com/forebay/forebay/system/client/readahead"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"

@@ -5,7 +5,7 @@ import (
 	"context"
 	"slices"
 
-	"github.com/forebay/forebay/system/client/readahead"
+	"github.com/forebay/forebay/system/client/internal/readahead"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"

@@ -6,7 +6,7 @@ import (
 	"io"
 	"sync"
 
-	"github.com/forebay/forebay/system/client/readahead"
+	"github.com/forebay/forebay/system/client/internal/readahead"
 	"github.com/forebay/forebay/system/dfs"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/forebay/forebay/system/client/readahead"
+	"github.com/forebay/forebay/system/client/internal/readahead"
 	"github.com/forebay/forebay/system/host"
 )
 

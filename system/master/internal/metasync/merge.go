@@ -362,7 +362,7 @@ func (j *join) flush(finished *namespace.Listing) error {
 	}
 
 	if len(j.batch) > 0 {
-		j.s.MarkChanged(j.sync.Dir)
+		j.s.markChanged(j.sync.Dir)
 	}
 
 	recheck, err := j.sync.Apply(j.ctx, j.batch, finished)

@@ -65,7 +65,7 @@ type Syncer struct {
 func New(h host.Host, m *namespace.StateMachine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
-		Times: NewTimes(h, m.Mounts), inFlight: flow.NewSingleflight[syncKey, struct{}](h),
+		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[syncKey, struct{}](h),
 		largeListings: overload.NewBulkhead[dfs.MountID](h, maxLargeListings)}
 }
 
@@ -307,7 +307,7 @@ func (s *Syncer) syncLocked(
 	changed, err := s.e.SyncChildren(ctx, lock, p.Parent(), []namespace.SyncEntry{{Entry: entry, Gone: gone}},
 		false, s.onRemoved)
 	if changed > 0 {
-		s.MarkChanged(p.Parent())
+		s.markChanged(p.Parent())
 	}
 	return true, err
 }

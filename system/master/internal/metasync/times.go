@@ -85,8 +85,8 @@ type listingTime struct {
 	unchangedSince time.Time // no sync has found a difference since then
 }
 
-// NewTimes returns Times in which everything is due.
-func NewTimes(h host.Host, mounts func() *mounttable.Table) *Times {
+// newTimes returns Times in which everything is due.
+func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
 	return &Times{
 		h: h, mounts: mounts, moves: map[dfs.Path]time.Time{},
 		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
@@ -218,9 +218,9 @@ func (t *Times) MarkSynced(target Target, began time.Time) {
 	t.listings.Put(target, l)
 }
 
-// MarkChanged records that a sync has found a difference in dir, which ends the growth of the
+// markChanged records that a sync has found a difference in dir, which ends the growth of the
 // intervals that cover dir.
-func (t *Times) MarkChanged(dir dfs.Path) {
+func (t *Times) markChanged(dir dfs.Path) {
 	now := t.h.Now()
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -20,8 +20,8 @@ import (
 // So, as in the ski rental problem, it syncs entries one by one until those lookups have cost
 // several times as much as a listing, and then lists. Costs are in requests to the store.
 const (
-	// PageEntries is the number of entries that one request lists.
-	PageEntries = 1000
+	// pageEntries is the number of entries that one request lists.
+	pageEntries = 1000
 	// lookupsPerPage is the number of lookups that pay for one page of a listing. Cloud stores
 	// charge about twelve times as much for a page as for a lookup.
 	lookupsPerPage = 4
@@ -37,10 +37,10 @@ const (
 	maxAwaitedPages = 8
 )
 
-// Demand decides when one listing should replace many lookups. It is safe for concurrent use.
-type Demand struct {
-	h       host.Host
-	usageOf UsageFunc
+// demand decides when one listing should replace many lookups. It is safe for concurrent use.
+type demand struct {
+	h     host.Host
+	state *namespace.StateMachine
 
 	mu      sync.Mutex
 	targets flow.RecentMap[metasync.Target, *targetDemand]
@@ -52,7 +52,7 @@ type targetDemand struct {
 	pages   int           // the size of the last listing, or an estimate if that was cut short
 	took    time.Duration // of the last listing
 	listed  time.Time     // when the last listing ended, if it was complete
-	running *Listing      // or nil
+	running *listing      // or nil
 }
 
 // lookupCount counts the syncs that a listing would have saved during one sync interval.
@@ -64,8 +64,8 @@ type lookupCount struct {
 	severalChildren bool     // there were lookups below several children
 }
 
-// Listing is a listing that demand has decided on.
-type Listing struct {
+// listing is a listing that demand has decided on.
+type listing struct {
 	metasync.Target
 	pages       int  // the expected size
 	onlyUnknown bool // see metasync.ListOptions
@@ -74,40 +74,36 @@ type Listing struct {
 }
 
 // timeout returns how much longer a read should wait for l. It need not be positive.
-func (l *Listing) timeout(now time.Time) time.Duration {
+func (l *listing) timeout(now time.Time) time.Duration {
 	if l.pages > maxAwaitedPages {
 		return 0
 	}
 	return listingWait - now.Sub(l.began).Abs()
 }
 
-// UsageFunc returns the totals below a directory, or false if the namespace has no persisted
-// directory at that path.
-type UsageFunc func(dfs.Path) (namespace.Usage, bool)
-
-// NewDemand returns a Demand that has counted nothing.
-func NewDemand(h host.Host, usageOf UsageFunc) *Demand {
-	d := &Demand{h: h, usageOf: usageOf}
+// newDemand returns a demand that has counted nothing.
+func newDemand(h host.Host, state *namespace.StateMachine) *demand {
+	d := &demand{h: h, state: state}
 	d.targets.Limit = maxDemands
 	return d
 }
 
-func usageIn(state *namespace.StateMachine) UsageFunc {
-	return func(p dfs.Path) (u namespace.Usage, ok bool) {
-		err := state.View(func(r inodestore.Reader) error {
-			dir, _, _, err := state.PeekLocked(p)
-			ok = err == nil && dir != nil && dir.IsDir() && dir.Persist == dfs.Persisted
-			if ok {
-				u, err = namespace.UsageOf(r, dir)
-			}
-			return err
-		})
-		return u, ok && err == nil
-	}
+// usageOf returns the totals below a directory, or false if the namespace has no persisted
+// directory at that path.
+func (d *demand) usageOf(p dfs.Path) (u namespace.Usage, ok bool) {
+	err := d.state.View(func(r inodestore.Reader) error {
+		dir, _, _, err := d.state.PeekLocked(p)
+		ok = err == nil && dir != nil && dir.IsDir() && dir.Persist == dfs.Persisted
+		if ok {
+			u, err = namespace.UsageOf(r, dir)
+		}
+		return err
+	})
+	return u, ok && err == nil
 }
 
 // Wait waits until l has finished, for as long as that is faster than a lookup. l may be nil.
-func (l *Listing) Wait(ctx context.Context, h host.Host) {
+func (l *listing) Wait(ctx context.Context, h host.Host) {
 	if l == nil || l.timeout(h.Now()) <= 0 {
 		return
 	}
@@ -147,14 +143,14 @@ func candidates(q metasync.Query, mount *mounttable.Mount, flat bool) (all []can
 
 // Add counts a sync of q, and returns a listing that will answer q, or nil. If started is set, the
 // caller must run the listing and call Finish. flat says whether the store has flat listings.
-func (d *Demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *Listing, started bool) {
+func (d *demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *listing, started bool) {
 	all := candidates(q, mount, flat)
 	now := d.h.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
 	// A listing that takes long must not keep smaller ones from answering sooner.
-	var running *Listing
+	var running *listing
 	for i, c := range slices.Backward(all) {
 		if t := d.targets.Get(c.Target); t != nil && t.running != nil {
 			running = t.running
@@ -184,7 +180,7 @@ func (d *Demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *L
 		}
 
 		if t.lookups >= t.needed {
-			t.running = &Listing{
+			t.running = &listing{
 				Target: c.Target, pages: pages, onlyUnknown: mount.IntervalFor(q.Interval) < 0,
 				began: now, done: d.h.NewEvent(),
 			}
@@ -195,7 +191,7 @@ func (d *Demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *L
 }
 
 // count adds a sync of q to the count of c.
-func (d *Demand) count(c candidate, q metasync.Query, mount *mounttable.Mount, now time.Time) *targetDemand {
+func (d *demand) count(c candidate, q metasync.Query, mount *mounttable.Mount, now time.Time) *targetDemand {
 	t := d.targets.Get(c.Target)
 	if t == nil {
 		t = new(targetDemand)
@@ -245,7 +241,7 @@ func (t *targetDemand) lookupsNeeded(target metasync.Target, pages int, now time
 
 // estimate returns the size of a listing of target in pages, which is at least known. It returns
 // false if target cannot be listed, or is a tree whose directories are as cheap to list one by one.
-func (d *Demand) estimate(target metasync.Target, known int) (pages int, possible bool) {
+func (d *demand) estimate(target metasync.Target, known int) (pages int, possible bool) {
 	u, ok := d.usageOf(target.Path)
 	if !ok {
 		return 0, false
@@ -260,28 +256,28 @@ func (d *Demand) estimate(target metasync.Target, known int) (pages int, possibl
 		entries += u.Unloaded * (u.Files / loaded) // Assume that the other directories are alike.
 	}
 
-	pages = max(PagesOf(int(entries)), known)
+	pages = max(pagesOf(int(entries)), known)
 	return pages, target.Scope == metasync.Children || int64(2*pages) <= u.Directories+1
 }
 
-// PagesOf returns the number of requests that list the given number of entries.
-func PagesOf(entries int) int { return max((entries+PageEntries-1)/PageEntries, 1) }
+// pagesOf returns the number of requests that list the given number of entries.
+func pagesOf(entries int) int { return max((entries+pageEntries-1)/pageEntries, 1) }
 
-// MaxEntries returns the size at which to give up l, because its estimate was far too low.
-func (l *Listing) MaxEntries() int { return 2 * l.pages * PageEntries }
+// maxEntries returns the size at which to give up l, because its estimate was far too low.
+func (l *listing) maxEntries() int { return 2 * l.pages * pageEntries }
 
 // Finish records the outcome of l, and wakes its waiters. A listing that has failed has 0 entries.
-func (d *Demand) Finish(l *Listing, entries int, complete bool, took time.Duration) {
+func (d *demand) Finish(l *listing, entries int, complete bool, took time.Duration) {
 	now := d.h.Now()
 	d.mu.Lock()
 	t := &targetDemand{pages: l.pages}
 	switch {
 	case complete:
-		t.pages = PagesOf(entries)
+		t.pages = pagesOf(entries)
 		t.took = took
 		t.listed = now
-	case entries > l.MaxEntries():
-		t.pages = 2 * PagesOf(entries)
+	case entries > l.maxEntries():
+		t.pages = 2 * pagesOf(entries)
 	}
 
 	d.targets.Put(l.Target, t)

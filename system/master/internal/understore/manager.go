@@ -32,7 +32,7 @@ type Manager struct {
 	Syncer *metasync.Syncer
 
 	bursts    bursts
-	demand    *Demand
+	demand    *demand
 	activity  mountActivities
 	onRemoved namespace.Removed
 	handles   *Handles
@@ -50,7 +50,7 @@ type Manager struct {
 func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed) *Manager {
 	return &Manager{
 		Epoch:     epoch,
-		demand:    NewDemand(epoch.Host, usageIn(epoch.State)),
+		demand:    newDemand(epoch.Host, epoch.State),
 		activity:  mountActivities{h: epoch.Host, mounts: epoch.State.Mounts, byID: map[dfs.MountID]*mountActivity{}},
 		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
 		onRemoved: onRemoved,

@@ -18,7 +18,7 @@ type Revalidation struct {
 }
 
 // Revalidate syncs the metadata of r. When many reads in one directory or tree need that, it lists
-// the directory or tree instead; see Demand.
+// the directory or tree instead; see demand.
 func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 	mount, _ := m.State.Mounts().Resolve(r.Path)
 	if mount == nil {
@@ -115,7 +115,7 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 
 // listingFor counts a sync of q. It returns a running listing that will answer q, which it starts
 // if the demand justifies one, or else nil.
-func (m *Manager) listingFor(ctx context.Context, q metasync.Query, mount *mounttable.Mount) *Listing {
+func (m *Manager) listingFor(ctx context.Context, q metasync.Query, mount *mounttable.Mount) *listing {
 	store, err := m.handles.Get(ctx, mount)
 	if err != nil {
 		return nil // The caller's own sync reports the error.
@@ -140,7 +140,7 @@ func (m *Manager) listingFor(ctx context.Context, q metasync.Query, mount *mount
 }
 
 // runListing runs a listing that demand has started.
-func (m *Manager) runListing(l *Listing, activity *mountActivity) {
+func (m *Manager) runListing(l *listing, activity *mountActivity) {
 	ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
 	defer cancel()
 
@@ -153,7 +153,7 @@ func (m *Manager) runListing(l *Listing, activity *mountActivity) {
 	probeBulkSync.Reached(m.Host)
 	began := m.Host.Now()
 	entries, complete, err := m.Syncer.List(ctx, l.Target,
-		metasync.ListOptions{MaxEntries: l.MaxEntries(), OnlyUnknown: l.onlyUnknown})
+		metasync.ListOptions{MaxEntries: l.maxEntries(), OnlyUnknown: l.onlyUnknown})
 	if err != nil {
 		m.Log.Debug("a listing failed, so its entries are synced one by one", "path", l.Path, "error", err)
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/broadcast"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/plan"
-	"github.com/forebay/forebay/system/worker/internal/missratio"
+	"github.com/forebay/forebay/system/worker/missratio"
 	"github.com/forebay/forebay/system/worker/prepared"
 )
 

@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
-	"github.com/forebay/forebay/system/worker/internal/missratio"
+	"github.com/forebay/forebay/system/worker/missratio"
 )
 
 // Bounds of TraceReads. Further calls are refused, and reads beyond the buffer are only counted.

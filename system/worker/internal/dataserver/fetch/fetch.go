@@ -37,7 +37,6 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
-	"github.com/forebay/forebay/system/worker/fetchlimit"
 	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
@@ -110,8 +109,8 @@ const minFetchBytes = 64 << 10
 // New returns a fetcher. The caller must close it.
 func New(h host.Host, c Config) *Fetcher {
 	setDefault(&c.MaxFetches, 192)
-	setDefault(&c.MaxRunBytes, fetchlimit.RunBytes)
-	setDefault(&c.MaxBytes, fetchlimit.MemoryBytes)
+	setDefault(&c.MaxRunBytes, 8<<20)
+	setDefault(&c.MaxBytes, 256<<20)
 	setDefault(&c.Timeout, time.Minute)
 	setDefault(&c.StallTimeout, 5*time.Second)
 	if c.Logger == nil {
@@ -129,8 +128,8 @@ func New(h host.Host, c Config) *Fetcher {
 	}
 
 	f.fragments.limit = c.MaxBytes / 2
-	f.fragments.pages.Limit = fetchlimit.MaxHistoryEntries
-	f.fragments.files.Limit = fetchlimit.MaxHistoryEntries
+	f.fragments.pages.Limit = maxHistoryEntries
+	f.fragments.files.Limit = maxHistoryEntries
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }

@@ -12,7 +12,6 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/tracing"
-	"github.com/forebay/forebay/system/worker/fetchlimit"
 	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
@@ -23,6 +22,29 @@ import (
 //
 // Small requests must not go on forever, because each costs money and a round trip. A sparse read
 // therefore fetches whole pages if fragmentsPayOff finds that the page or its file is in demand.
+
+const (
+	// minSparseFileBytes is the size up to which a file is always fetched in pages.
+	minSparseFileBytes = 4 << 20
+	// maxSparseReadBytes is the length above which a read is always fetched in pages. They are then
+	// at most twice as long.
+	maxSparseReadBytes = 2 * dfs.PageSizeBytes
+	// maxPageFragments is the number of fragments that are fetched of one page.
+	maxPageFragments = 16
+	// A visit is the fetches of a page within visitTime of the first. A scan of some columns visits
+	// each page once, while a reader of shuffled records keeps returning. Fragments are fetched
+	// during the first maxPageVisits visits.
+	visitTime     = time.Second
+	maxPageVisits = 2
+	// Once the fragments of a file add up to its length divided by maxFileShare, pages are fetched.
+	// This covers files that have more pages than the history holds.
+	maxFileShare = 3
+
+	// minFragmentBytes is the least that a fragment counts toward the memory limit.
+	minFragmentBytes = 4 << 10
+	// maxHistoryEntries is the number of pages, and of files, whose history is kept.
+	maxHistoryEntries = 1 << 15
+)
 
 var (
 	buggifySparseSmallFile = host.NewBuggify("a small file is fetched in fragments")
@@ -59,12 +81,12 @@ type fragmentCache struct {
 func (c *fragmentCache) keep(g *fragment, data []byte, crc32c uint32) {
 	g.data, g.crc32c = data, crc32c
 	c.queue = append(c.queue, g)
-	c.bytes += max(g.end-g.start, fetchlimit.MinFragmentBytes)
+	c.bytes += max(g.end-g.start, minFragmentBytes)
 
 	for c.bytes > c.limit {
 		oldest := c.queue[0]
 		c.queue = c.queue[1:]
-		c.bytes -= max(oldest.end-oldest.start, fetchlimit.MinFragmentBytes)
+		c.bytes -= max(oldest.end-oldest.start, minFragmentBytes)
 		oldest.data = nil
 	}
 }
@@ -186,10 +208,10 @@ func (r *reader) wantsFragments() bool {
 
 	first, _ := r.ref.PageSpan(r.q.Offset)
 	_, last := r.ref.PageSpan(r.end - 1)
-	if !fetchlimit.IsShort(r.end-r.q.Offset, last-first) {
+	if length := r.end - r.q.Offset; length > maxSparseReadBytes || last-first <= length+length/4 {
 		return false
 	}
-	return r.ref.Length > fetchlimit.MinSparseFileBytes || buggifySparseSmallFile.Taken(r.f.h)
+	return r.ref.Length > minSparseFileBytes || buggifySparseSmallFile.Taken(r.f.h)
 }
 
 // registerFragments registers a contiguous run of fragments from r.next, one for each page. It
@@ -211,7 +233,7 @@ func (r *reader) registerFragments() (run []*fragment, raced bool) {
 		}
 
 		now := f.h.Now()
-		if p.visits == 0 || now.Sub(p.visitStart) >= fetchlimit.VisitTime {
+		if p.visits == 0 || now.Sub(p.visitStart) >= visitTime {
 			p.visits++
 			p.visitStart = now
 		}
@@ -238,7 +260,8 @@ func (r *reader) fragmentsPayOff(p *sparsePage, g *fragment, fileBytes int64) bo
 	fetchedBefore := slices.ContainsFunc(p.fragments, func(old *fragment) bool {
 		return old.start < g.end && g.start < old.end && old.data == nil && old.ready.IsSet()
 	})
-	return !fetchedBefore && fetchlimit.FragmentPaysOff(len(p.fragments), p.visits, fileBytes, r.ref.Length)
+	return !fetchedBefore && len(p.fragments) < maxPageFragments && p.visits <= maxPageVisits &&
+		fileBytes < r.ref.Length/maxFileShare
 }
 
 // fetchRun reads a run of fragments from the block's holders or the under store.

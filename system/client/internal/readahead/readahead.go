@@ -33,11 +33,11 @@ const (
 	// kernelAheadBytes is how much of a run a kernel may have read ahead of its program. It does
 	// not count toward the window of a run that follows a footer.
 	kernelAheadBytes = 2 << 20
-	// RangeBytes is the size of one prefetch request to the under store. Block sizes need not be
+	// rangeBytes is the size of one prefetch request to the under store. Block sizes need not be
 	// multiples of it.
-	RangeBytes = 4 << 20
+	rangeBytes = 4 << 20
 	// firstWindowBytes is how much is prefetched once the first page of a file has been read.
-	firstWindowBytes = 2 * RangeBytes
+	firstWindowBytes = 2 * rangeBytes
 
 	// SlackBytes is the furthest that a read may be from the end of a run to belong to it. The
 	// kernel's readahead requests arrive out of order, and page faults skip a little.
@@ -278,8 +278,8 @@ func (r *run) streamEnd(offset, end, priorBytes int64) int64 {
 	return offset + priorBytes
 }
 
-// rangeEnd rounds an offset up to a multiple of RangeBytes.
-func rangeEnd(offset int64) int64 { return (offset + RangeBytes - 1) / RangeBytes * RangeBytes }
+// rangeEnd rounds an offset up to a multiple of rangeBytes.
+func rangeEnd(offset int64) int64 { return (offset + rangeBytes - 1) / rangeBytes * rangeBytes }
 
 // Delivered records that the read has received its data up to offset, and whether the last of it
 // was cached. It extends the run's prefetching, unless c is nil.
@@ -316,7 +316,7 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches[a.file.MountID] < maxPrefetches {
 		from := r.prefetched
 		blockBytes := max(a.file.BlockSize, 1)
-		r.prefetched = min(from-from%RangeBytes+RangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
+		r.prefetched = min(from-from%rangeBytes+rangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
 		a.prefetch(c, r, from, r.prefetched-from)
 	}
 }
@@ -351,10 +351,10 @@ func (r *run) prefetchEnd(priorBytes int64) int64 {
 	case r.fromStart && r.length() >= dfs.PageSizeBytes && r.delivered >= dfs.PageSizeBytes:
 		return rangeEnd(max(r.delivered+max(2*min(r.delivered, r.length()), firstWindowBytes), r.end))
 	case priorBytes >= sequentialBytes && r.afterFooter:
-		return max((r.end+priorBytes-kernelAheadBytes)/RangeBytes*RangeBytes, r.end)
+		return max((r.end+priorBytes-kernelAheadBytes)/rangeBytes*rangeBytes, r.end)
 	case priorBytes >= sequentialBytes:
 		return rangeEnd(r.end + 2*priorBytes)
-	case r.end-r.delivered > RangeBytes:
+	case r.end-r.delivered > rangeBytes:
 		return r.end // One long read is fetched in parallel too.
 	}
 	return 0

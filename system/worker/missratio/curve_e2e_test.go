@@ -22,7 +22,7 @@ func TestSampledCurve(t *testing.T) {
 		"zipf":   func(int) int { return workloads.Zipf(rng, 0.9, files, 1) },
 		"epochs": func(i int) int { return workloads.InEpochs(i, files, 1) },
 	} {
-		e := New(Config{
+		e := NewEstimator("", Capacity{
 			PageSpace: func(int64, bool) int64 { return 4096 },
 			HighBytes: capacity * 4096, LowBytes: capacity * 4096,
 		})

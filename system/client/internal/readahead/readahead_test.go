@@ -25,7 +25,7 @@ func (c *hungCluster) Prefetch(ctx context.Context, _ *dfs.FileStatus, _, _ int6
 // TestLimitIsPerStore checks that prefetches that hang do not stop the readahead in another store.
 func TestLimitIsPerStore(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const length = 2 * maxPrefetches * RangeBytes
+		const length = 2 * maxPrefetches * rangeBytes
 		d := New(t.Context(), &host.Real{}, length)
 		for i := range 2 {
 			c := new(hungCluster)
