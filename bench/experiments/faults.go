@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/internal/failover"
+	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/testbed"
 	"github.com/forebay/forebay/linearizability"
@@ -57,9 +58,9 @@ func faultsFigures(r *harness.Result) []plot.Figure {
 func runFailovers(ctx context.Context, e *env, s faultsScenario) error {
 	for _, m := range []struct {
 		signal string
-		method failover.Method
+		method killloop.Method
 		count  int
-	}{{"SIGKILL", failover.Kill, s.Kills}, {"SIGTERM", failover.Stop, s.Stops}, {"SIGSTOP", failover.Pause, s.Pauses}} {
+	}{{"SIGKILL", killloop.Kill, s.Kills}, {"SIGTERM", killloop.Stop, s.Stops}, {"SIGSTOP", killloop.Pause, s.Pauses}} {
 		fmt.Fprintf(e.Progress, "  %d failures by %s\n", m.count, m.signal)
 		report, err := failover.Run(ctx, failover.Config{
 			Binary: e.Binary, Kills: m.count, Method: m.method, Writers: s.Writers, Seed: s.Seed, Out: io.Discard,

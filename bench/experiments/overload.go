@@ -108,26 +108,10 @@ func runMetastability(ctx context.Context, e *env, s overloadScenario) error {
 
 	e.result.Note("The map %q was recorded at commit %s.", unprotected, before.Commit)
 	e.result.Quietly(func() {
-		addMap(e.result, protected, after)
-		addMap(e.result, unprotected, before)
+		after.Record(e.result, protected)
+		before.Record(e.result, unprotected)
 	})
 	return nil
-}
-
-// addMap records a map as the case name, with a system for each trigger, and adds its totals to the
-// case "totals".
-func addMap(r *harness.Result, name string, m *metastability.Map) {
-	r.AddSimulated(harness.Point{Case: "totals", System: name}, 1, harness.Metrics{
-		"capacity_per_s": m.Capacity, "runs": float64(len(m.Runs)), "not_recovered": float64(len(m.Failures())),
-	})
-
-	for _, run := range m.Runs {
-		values := harness.Metrics{"failed": float64(run.Failed), "unfinished": float64(run.Unfinished)}
-		if run.Recovered {
-			values["recovery_s"] = run.Seconds
-		}
-		r.AddSimulated(harness.Point{Case: name, System: run.Trigger, X: float64(run.Load)}, int(run.Seed), values)
-	}
 }
 
 // mapOf returns what addMap has recorded, as far as a figure needs it.

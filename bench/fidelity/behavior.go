@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/internal/failover"
+	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/bench/testbed"
 	"github.com/forebay/forebay/sim/model"
@@ -74,10 +75,10 @@ func compareBehaviors(ctx context.Context, cfg Config, m *model.Model) (all []Be
 	defer func() { err = errors.Join(err, c.bed.Close()) }()
 
 	steps := []func(context.Context) (Behavior, error){
-		c.failover(failover.Kill, 21), c.failover(failover.Pause, 3), c.hitRatio, c.hitRatio, c.coldEpoch, c.coldEpoch,
+		c.failover(killloop.Kill, 21), c.failover(killloop.Pause, 3), c.hitRatio, c.hitRatio, c.coldEpoch, c.coldEpoch,
 	}
 	if cfg.Quick {
-		steps = append(steps[:0], c.failover(failover.Kill, 1), c.hitRatio, c.coldEpoch)
+		steps = append(steps[:0], c.failover(killloop.Kill, 1), c.hitRatio, c.coldEpoch)
 	}
 
 	for _, step := range steps {
@@ -92,7 +93,7 @@ func compareBehaviors(ctx context.Context, cfg Config, m *model.Model) (all []Be
 }
 
 // failover returns a step that compares the median stall of writes over n failures of the leader.
-func (c *comparison) failover(method failover.Method, n int) func(context.Context) (Behavior, error) {
+func (c *comparison) failover(method killloop.Method, n int) func(context.Context) (Behavior, error) {
 	return func(ctx context.Context) (Behavior, error) {
 		cfg := failover.Config{
 			Binary: c.Binary, Kills: n, Method: method, Writers: 2 + c.rng.IntN(7), Seed: c.Seed, Out: io.Discard,
@@ -111,7 +112,7 @@ func (c *comparison) failover(method failover.Method, n int) func(context.Contex
 		byGap := func(x, y failover.Event) int { return cmp.Compare(x.Gap, y.Gap) }
 		b.Note = fmt.Sprintf("real stalls ranged from %.0f to %.0f ms",
 			gap(slices.MinFunc(real.Events, byGap)), gap(slices.MaxFunc(real.Events, byGap)))
-		if method == failover.Kill {
+		if method == killloop.Kill {
 			b.Note += fmt.Sprintf("; both values include the %.0f ms that the real process took to exit",
 				harness.Milliseconds(time.Duration(exit)))
 		}

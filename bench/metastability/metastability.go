@@ -259,6 +259,22 @@ func (m *Map) Failures() []Run {
 	return failed
 }
 
+// Record adds the map to r as the case name, with a system for each trigger, and adds its totals to the
+// case "totals".
+func (m *Map) Record(r *harness.Result, name string) {
+	r.AddSimulated(harness.Point{Case: "totals", System: name}, 1, harness.Metrics{
+		"capacity_per_s": m.Capacity, "runs": float64(len(m.Runs)), "not_recovered": float64(len(m.Failures())),
+	})
+
+	for _, run := range m.Runs {
+		values := harness.Metrics{"failed": float64(run.Failed), "unfinished": float64(run.Unfinished)}
+		if run.Recovered {
+			values["recovery_s"] = run.Seconds
+		}
+		r.AddSimulated(harness.Point{Case: name, System: run.Trigger, X: float64(run.Load)}, int(run.Seed), values)
+	}
+}
+
 // Figure draws the map. Each cell shows the worst of its seeds.
 func (m *Map) Figure(name, title string) *plot.Grid {
 	type key struct {

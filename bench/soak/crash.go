@@ -2,7 +2,6 @@ package soak
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -12,10 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // CrashConfig configures Crash.
@@ -34,8 +33,6 @@ type CrashConfig struct {
 const (
 	crashReaders = 2
 	crashFiles   = 1024
-	// restartTimeout limits the time until the cluster serves again after a restart.
-	restartTimeout = time.Minute
 )
 
 // crashProfile is the state of one call of Crash.
@@ -154,59 +151,44 @@ func (p *crashProfile) repeatDuringKills(ctx context.Context, steps []func(conte
 
 	g.Go(func() error {
 		defer done.Store(true)
-		return p.killAtRandom(ctx)
+		return killloop.Run(ctx, p.run.cluster, p.schedule())
 	})
 	return g.Wait()
 }
 
-// killAtRandom kills servers until both the number of kills and the duration are reached.
-func (p *crashProfile) killAtRandom(ctx context.Context) error {
+// schedule returns kills of random servers, until both their number and the duration are reached.
+func (p *crashProfile) schedule() killloop.Schedule {
 	rng := rand.New(rand.NewPCG(p.cfg.Seed, 1))
 	nodes := p.run.cluster.Nodes("")
 	began := time.Now()
 
-	for kill := 1; kill <= p.cfg.Kills || time.Since(began) < p.cfg.Duration; kill++ {
-		n := nodes[rng.IntN(len(nodes))]
-		if err := sleep(ctx, time.Duration(rng.IntN(300))*time.Millisecond); err != nil {
-			return err
-		}
-		if err := p.kill(ctx, n, time.Duration(rng.IntN(500))*time.Millisecond); err != nil {
-			return fmt.Errorf("after kill %d (%s): %w", kill, n.Name, err)
-		}
-
-		p.run.update(func(report *Report) { report.Kills[n.Role]++ })
-		if kill%10 == 0 {
+	delay := func(turn int) (time.Duration, bool) {
+		if turn > 0 && turn%10 == 0 {
 			p.run.printProgress(time.Since(began))
 		}
+		more := turn < p.cfg.Kills || time.Since(began) < p.cfg.Duration
+		return time.Duration(rng.IntN(300)) * time.Millisecond, more
 	}
-	return nil
-}
 
-// kill kills a server, restarts it after downtime, and waits for the cluster to recover.
-func (p *crashProfile) kill(ctx context.Context, n *testcluster.Node, downtime time.Duration) error {
-	p.run.logf("killing %s", n.Name)
-	n.Kill()
-
-	losesDisk := p.cfg.LoseDisks && n.Role == "worker"
-	if losesDisk {
-		if err := n.Erase(); err != nil {
-			return err
+	choose := func(context.Context, int) (killloop.Fault, error) {
+		n := nodes[rng.IntN(len(nodes))]
+		f := killloop.Fault{Node: n, Method: killloop.Kill, Downtime: time.Duration(rng.IntN(500)) * time.Millisecond}
+		if p.cfg.LoseDisks && n.Role == "worker" {
+			f.Method = killloop.Erase
 		}
-	}
-	if err := errors.Join(sleep(ctx, downtime), n.Start()); err != nil {
-		return err
-	}
 
-	limited, cancel := context.WithTimeout(ctx, restartTimeout)
-	defer cancel()
-	if err := p.run.cluster.Ready(limited); err != nil {
-		return fmt.Errorf("%w; its log:\n%s", err, n.Log(15))
-	}
+		f.Recovered = func(ctx context.Context, _ killloop.Times) error {
+			p.run.update(func(report *Report) { report.Kills[n.Role]++ })
+			if f.Method == killloop.Erase { // Some files have one copy left, and must be persisted before the next loss.
+				return p.verifyAll(ctx)
+			}
+			return nil
+		}
 
-	if losesDisk { // Some files have one copy left, and must be persisted before the next loss.
-		return p.verifyAll(ctx)
+		p.run.logf("killing %s", n.Name)
+		return f, nil
 	}
-	return nil
+	return killloop.Schedule{Delay: delay, Choose: choose}
 }
 
 // verifyAll pauses the load, and compares every file with the cluster and the under store.

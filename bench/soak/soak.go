@@ -42,11 +42,11 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/node/testcluster"
 	"github.com/forebay/forebay/system/security/pki"
@@ -279,15 +279,15 @@ func (r *run) load(ctx context.Context) error {
 	g, running := errgroup.WithContext(ctx)
 
 	// every repeats a step until the duration is over. It does not interrupt a step at that time.
-	every := func(interval func() time.Duration, step func(context.Context) error) {
+	every := func(interval time.Duration, step func(context.Context) error) {
 		g.Go(func() error {
 			for last := began; ; {
-				next := last.Add(interval())
+				next := last.Add(interval)
 				if max(next.Sub(began), time.Since(began)) >= r.Duration {
 					return nil
 				}
 
-				if err := sleep(running, time.Until(next)); err != nil {
+				if err := killloop.Sleep(running, time.Until(next)); err != nil {
 					return err
 				}
 
@@ -299,18 +299,16 @@ func (r *run) load(ctx context.Context) error {
 		})
 	}
 
-	fixed := func(d time.Duration) func() time.Duration { return func() time.Duration { return d } }
 	for _, w := range all {
-		every(fixed(time.Duration(len(all))*time.Second/time.Duration(r.Rate)), w.step)
+		every(time.Duration(len(all))*time.Second/time.Duration(r.Rate), w.step)
 	}
 
-	rng := rand.New(rand.NewPCG(r.Seed, 1))
-	every(func() time.Duration { return r.Pause/2 + time.Duration(rng.Int64N(int64(r.Pause))) }, r.faults(rng))
-	every(fixed(max(r.Duration/samples, time.Second)), func(ctx context.Context) error {
+	g.Go(func() error { return killloop.Run(running, r.cluster, r.schedule(began)) })
+	every(max(r.Duration/samples, time.Second), func(ctx context.Context) error {
 		return r.sample(ctx, processes, time.Since(began))
 	})
-	every(fixed(checkpointInterval), r.checkpoint)
-	every(fixed(time.Minute), func(context.Context) error { r.printProgress(time.Since(began)); return nil })
+	every(checkpointInterval, r.checkpoint)
+	every(time.Minute, func(context.Context) error { r.printProgress(time.Since(began)); return nil })
 	if err := g.Wait(); err != nil {
 		return err
 	}
@@ -355,66 +353,61 @@ func (r *run) judgeResources() (err error) {
 	return err
 }
 
-// faults returns a function that kills one process and waits for the cluster to recover. It takes
-// the kinds of process in turn.
-func (r *run) faults(rng *rand.Rand) func(context.Context) error {
+// schedule returns the faults of a run that began at the given time. It takes the kinds of process
+// in turn.
+func (r *run) schedule(began time.Time) killloop.Schedule {
 	kinds := []string{"leader", "worker", "gateway", "follower", "worker"}
 	if len(r.mounts) > 0 {
 		kinds = append(kinds, "FUSE daemon")
 	}
 
-	turn := 0
-	return func(ctx context.Context) error {
-		kind := kinds[turn%len(kinds)]
-		victim := 1 + (turn/len(kinds)+turn%len(kinds))%2
-		turn++
-		ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
-		defer cancel()
-		if err := r.kill(ctx, kind, victim, time.Duration(rng.IntN(3000))*time.Millisecond); err != nil {
-			return fmt.Errorf("kill a %s: %w", kind, err)
-		}
-		r.update(func(report *Report) { report.Kills[kind]++ })
-		return r.cluster.Ready(ctx)
+	rng := rand.New(rand.NewPCG(r.Seed, 1))
+	last := began
+	return killloop.Schedule{
+		Delay: func(int) (time.Duration, bool) {
+			delay := max(time.Until(last.Add(r.Pause/2+time.Duration(rng.Int64N(int64(r.Pause))))), 0)
+			return delay, time.Since(began)+delay < r.Duration
+		},
+		Choose: func(ctx context.Context, turn int) (killloop.Fault, error) {
+			last = time.Now()
+			victim := 1 + (turn/len(kinds)+turn%len(kinds))%2
+			return r.fault(ctx, kinds[turn%len(kinds)], victim, time.Duration(rng.IntN(3000))*time.Millisecond)
+		},
 	}
 }
 
-// kill kills a process of the given kind, and restarts it after downtime. victim is the index of a
-// master or worker.
-func (r *run) kill(ctx context.Context, kind string, victim int, downtime time.Duration) error {
+// fault prepares the kill of a process of the given kind. victim is the index of a master or worker.
+func (r *run) fault(ctx context.Context, kind string, victim int, downtime time.Duration) (killloop.Fault, error) {
+	f := killloop.Fault{Method: killloop.Kill, Downtime: downtime}
+	f.Recovered = func(context.Context, killloop.Times) error {
+		r.update(func(report *Report) { report.Kills[kind]++ })
+		return nil
+	}
+
 	masters := r.cluster.Nodes("master")
-	n := masters[victim]
 	switch kind {
 	case "FUSE daemon":
-		return r.killDaemon(ctx, r.mounts[1])
+		f.Node, f.Method = r.mounts[1], killloop.KillDaemon
 	case "gateway":
-		n = r.gateways[1].Node
+		f.Node, f.AfterRestart = r.gateways[1].Node, r.gateways[1].Ready
 	case "worker":
-		n = r.cluster.Nodes("worker")[victim]
-	case "leader":
-		if err := r.lead(ctx, n); err != nil {
-			return err
+		f.Node = r.cluster.Nodes("worker")[victim]
+	default:
+		f.Node = masters[victim]
+		// The master that is never killed leads for most of the run, so that a leader's leaks show.
+		f.AfterRestart = func(ctx context.Context) error {
+			return errors.Join(killloop.AwaitCaughtUp(ctx, r.cluster, masters[victim]), r.lead(ctx, masters[0]))
 		}
 	}
 
-	r.logf("killing %s (%s)", n.Name, kind)
-	n.Kill()
-	if err := errors.Join(sleep(ctx, downtime), n.Start()); err != nil {
-		return err
+	if kind == "leader" {
+		if err := r.lead(ctx, f.Node); err != nil {
+			return f, err
+		}
 	}
 
-	switch n.Role {
-	case "gateway":
-		return r.gateways[1].Ready(ctx)
-	case "master":
-		// The master that is never killed leads for most of the run, so that a leader's leaks show.
-		return errors.Join(poll(ctx, func() error {
-			if !r.cluster.CaughtUp(ctx, n) {
-				return fmt.Errorf("%s has not caught up; its log:\n%s", n.Name, n.Log(15))
-			}
-			return nil
-		}), r.lead(ctx, masters[0]))
-	}
-	return nil
+	r.logf("killing %s (%s)", f.Node.Name, kind)
+	return f, nil
 }
 
 // lead makes n the leader.
@@ -424,26 +417,6 @@ func (r *run) lead(ctx context.Context, n *testcluster.Node) error {
 			_, err = r.masters.TransferLeadership(ctx, n.Name)
 		}
 		return err
-	})
-}
-
-// killDaemon kills the daemon of a FUSE mount, and waits until the supervisor has started another.
-func (r *run) killDaemon(ctx context.Context, mount *testcluster.Node) error {
-	old, err := mount.DaemonPID()
-	if err != nil {
-		return err
-	}
-
-	r.logf("killing %s (FUSE daemon)", mount.Name)
-	if err := syscall.Kill(old, syscall.SIGKILL); err != nil {
-		return err
-	}
-
-	return poll(ctx, func() error {
-		if pid, err := mount.DaemonPID(); err != nil || pid == old {
-			return fmt.Errorf("%s has no new daemon; its log:\n%s", mount.Name, mount.Log(15))
-		}
-		return nil
 	})
 }
 
@@ -494,17 +467,8 @@ func poll(ctx context.Context, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
 	defer cancel()
 	for {
-		if err := try(); err == nil || sleep(ctx, pollInterval) != nil {
+		if err := try(); err == nil || killloop.Sleep(ctx, pollInterval) != nil {
 			return err
 		}
-	}
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return ctx.Err()
 	}
 }

@@ -24,24 +24,15 @@ import (
 	"slices"
 	"time"
 
+	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/system/node/testcluster"
-)
-
-// Method is a way to make the leader fail.
-type Method string
-
-// The failure methods.
-const (
-	Kill  Method = "kill"  // SIGKILL
-	Stop  Method = "stop"  // SIGTERM, on which the leader transfers leadership and exits
-	Pause Method = "pause" // SIGSTOP, then SIGCONT after two seconds
 )
 
 // Config configures a run.
 type Config struct {
 	Binary  string
 	Kills   int
-	Method  Method
+	Method  killloop.Method // Kill, Stop, or Pause for two seconds
 	Writers int
 	Seed    uint64 // seeds the delays before the failures
 	Out     io.Writer
@@ -70,7 +61,6 @@ const (
 	opTimeout     = 20 * time.Second
 	readyTimeout  = 60 * time.Second
 	pauseDuration = 2 * time.Second
-	pollInterval  = 5 * time.Millisecond
 )
 
 // Run runs the experiment. On failure it keeps the logs and data, and the error names their
@@ -113,14 +103,9 @@ func run(ctx context.Context, cfg Config, c *testcluster.Cluster) (*Report, erro
 	}
 	defer l.close()
 
-	b := &injector{cfg: cfg, c: c, l: l, rng: rand.New(rand.NewPCG(cfg.Seed, 1))}
-	var events []Event
-	for i := range cfg.Kills {
-		d, err := b.next(ctx)
-		if err != nil {
-			return nil, fmt.Errorf("%s %d: %w", cfg.Method, i+1, errors.Join(err, l.err()))
-		}
-		events = append(events, d)
+	events, err := failLeaders(ctx, cfg, c, l.startTime)
+	if err != nil {
+		return nil, errors.Join(err, l.err())
 	}
 
 	took := time.Since(l.startTime)
@@ -148,105 +133,61 @@ func ready(ctx context.Context, c *testcluster.Cluster) error {
 	return c.Ready(ctx)
 }
 
-// injector makes leaders fail, one at a time.
-type injector struct {
-	cfg Config
-	c   *testcluster.Cluster
-	l   *load
-	rng *rand.Rand
-}
-
-// next makes the current leader fail, and returns once that master has rejoined as a follower. It
-// first sleeps for a random time, so that failures do not always hit the same point of the
-// heartbeat cycle.
-func (b *injector) next(ctx context.Context) (Event, error) {
-	if err := sleep(ctx, 200*time.Millisecond+time.Duration(b.rng.Int64N(int64(300*time.Millisecond)))); err != nil {
-		return Event{}, err
+// failLeaders makes each leader in turn fail, and lets it rejoin as a follower. The times of the
+// events are relative to start.
+func failLeaders(ctx context.Context, cfg Config, c *testcluster.Cluster, start time.Time) (events []Event, err error) {
+	// The random delay keeps failures from always hitting the same point of the heartbeat cycle.
+	rng := rand.New(rand.NewPCG(cfg.Seed, 1))
+	delay := func(turn int) (time.Duration, bool) {
+		return 200*time.Millisecond + time.Duration(rng.Int64N(int64(300*time.Millisecond))), turn < cfg.Kills
 	}
 
-	leader := b.c.Leader(ctx)
-	if leader == nil {
-		return Event{}, errors.New("no leader")
-	}
-
-	term := b.c.Term(ctx, leader)
-	d := Event{At: time.Since(b.l.startTime), Leader: leader.Name}
-	restore := b.fail(leader)
-	d.Exit = time.Since(b.l.startTime) - d.At
-	next, err := b.successor(ctx, leader)
-	if err != nil {
-		return d, err
-	}
-
-	d.Next = next.Name
-	begun, err := restore(ctx)
-	if err == nil {
-		err = b.waitRejoined(ctx, leader)
-	}
-
-	d.Rejoin = time.Since(begun)
-	d.Terms = b.c.Term(ctx, leader) - term
-	return d, err
-}
-
-// fail makes n fail by the configured method. It returns a function that restarts or resumes n and
-// returns the time at which it did so.
-func (b *injector) fail(n *testcluster.Node) (restore func(context.Context) (time.Time, error)) {
-	paused := time.Now()
-	switch b.cfg.Method {
-	case Pause:
-		n.Pause()
-		return func(ctx context.Context) (time.Time, error) {
-			err := sleep(ctx, pauseDuration-time.Since(paused))
-			n.Resume()
-			return time.Now(), err
+	choose := func(ctx context.Context, _ int) (killloop.Fault, error) {
+		leader := c.Leader(ctx)
+		if leader == nil {
+			return killloop.Fault{}, errors.New("no leader")
 		}
-	case Stop:
-		n.Stop()
-	default:
-		n.Kill()
+
+		event := Event{Leader: leader.Name}
+		term := c.Term(ctx, leader)
+		fault := killloop.Fault{Node: leader, Method: cfg.Method}
+		if cfg.Method == killloop.Pause {
+			fault.Downtime = pauseDuration
+		}
+
+		fault.WhileDown = func(ctx context.Context) (err error) {
+			event.Next, err = awaitSuccessor(ctx, c, leader)
+			return err
+		}
+		fault.AfterRestart = func(ctx context.Context) error { return killloop.AwaitCaughtUp(ctx, c, leader) }
+
+		fault.Recovered = func(ctx context.Context, t killloop.Times) error {
+			event.At = t.Signaled.Sub(start)
+			event.Exit = t.Exited.Sub(t.Signaled)
+			event.Rejoin = time.Since(t.Restarted)
+			event.Terms = c.Term(ctx, leader) - term
+			events = append(events, event)
+			return nil
+		}
+		return fault, nil
 	}
-	return func(context.Context) (time.Time, error) { return time.Now(), n.Start() }
+
+	err = killloop.Run(ctx, c, killloop.Schedule{Delay: delay, Choose: choose})
+	return events, err
 }
 
-// successor waits until a master other than old is serving.
-func (b *injector) successor(ctx context.Context, old *testcluster.Node) (*testcluster.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-
-	for {
-		for _, n := range b.c.Nodes("master") {
-			if n != old && b.c.Serves(ctx, n) {
-				return n, nil
+// awaitSuccessor waits until a master other than old is serving, and returns its name.
+func awaitSuccessor(ctx context.Context, c *testcluster.Cluster, old *testcluster.Node) (name string, err error) {
+	err = killloop.Await(ctx, "another master to take over", func() bool {
+		for _, n := range c.Nodes("master") {
+			if n != old && c.Serves(ctx, n) {
+				name = n.Name
+				return true
 			}
 		}
-		if err := sleep(ctx, pollInterval); err != nil {
-			return nil, fmt.Errorf("no other master took over from %s: %w", old.Name, err)
-		}
-	}
-}
-
-// waitRejoined waits until n has caught up as a follower and the worker is registered, so that the
-// next failure hits a healthy cluster.
-func (b *injector) waitRejoined(ctx context.Context, n *testcluster.Node) error {
-	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
-	defer cancel()
-	for !b.c.CaughtUp(ctx, n) {
-		if err := sleep(ctx, pollInterval); err != nil {
-			return fmt.Errorf("%s did not catch up: %w; its log:\n%s", n.Name, err, n.Log(20))
-		}
-	}
-	return b.c.Ready(ctx)
-}
-
-// sleep waits for d or until ctx is done.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+		return false
+	})
+	return name, err
 }
 
 // measure sets Gap and Worst in all events. acks holds each writer's acknowledgement times in

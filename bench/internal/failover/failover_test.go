@@ -127,18 +127,6 @@ func TestLoadWithFailedWriter(t *testing.T) {
 	}
 }
 
-// TestSleep checks that sleep returns early on cancellation and accepts a negative duration.
-func TestSleep(t *testing.T) {
-	ended, end := context.WithCancel(t.Context())
-	end()
-	if err := sleep(ended, time.Hour); !errors.Is(err, context.Canceled) {
-		t.Errorf("%v", err)
-	}
-	if err := sleep(t.Context(), -time.Second); err != nil {
-		t.Errorf("negative duration: %v", err)
-	}
-}
-
 // TestVerify checks that a correct state passes, and that a missing file or an empty load fails.
 func TestVerify(t *testing.T) { testenv.Virtual(t, testVerify) }
 

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/world"
@@ -52,7 +53,7 @@ func Simulate(cfg Config, m *model.Model, exit time.Duration) ([]Event, error) {
 		events = append(events, Event{At: w.Sched.Elapsed()})
 		c.Masters[i].Pause()
 
-		if cfg.Method == Pause {
+		if cfg.Method == killloop.Pause {
 			advance(pauseDuration)
 			c.Masters[i].Resume()
 		} else {

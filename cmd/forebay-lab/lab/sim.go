@@ -14,10 +14,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/study"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/sim/replay"
 	"github.com/forebay/forebay/sim/scenario"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/workloads/keys"
 )
 
 // simCommand returns the sim command group.
@@ -35,7 +38,7 @@ all random choices, so the same scenario and seed always produce the same run.`,
 	}
 
 	sim.AddCommand(simRunCommand(), simSweepCommand(), simReplayCommand(), simShrinkCommand(), simScenariosCommand(),
-		simSearchCommand(), simResultsCommand(), simExperimentCommand(), simMergeCommand())
+		simSearchCommand(), simExperimentCommand(), simMergeCommand())
 	return sim
 }
 
@@ -111,7 +114,7 @@ func override[T comparable](key *T, flag string, value T) (flagText string) {
 // simRunCommand returns the sim run command. It prints the report even if the run fails. A
 // violation is returned as an error that includes the command to reproduce it.
 func simRunCommand() *cobra.Command {
-	var name, profile string
+	var name, profile, out string
 	var o scenario.Options
 	var over overrides
 	var record recordFlags
@@ -126,10 +129,13 @@ read. A scenario is a YAML file that describes the cluster, the workload and the
 The same scenario and seed always produce the same run. The report ends with the "history", a hash
 of everything that happened, which shows whether two runs were identical.
 
+With --out, the command plots throughput, latency, cache hits, master load and traffic over time.
+
 To record the run, use --timeline for a text log, --trace for a file that Perfetto and
 'sim replay' can open, or --trace-scheduler for every scheduling step. Recording does not
 change the run.`,
 		Example: `  forebay-lab sim run --scenario mixed --seed 7
+  forebay-lab sim run --scenario hot-file --out sim-results/hot-file
   forebay-lab sim run --scenario cache-pressure --set worker.eviction=lru --set store.latency=100ms
   forebay-lab sim run --scenario my.yaml --workers 300 --clients 3000 --json
   forebay-lab sim run --scenario leader-death --seed 3 --timeline - --from 19s --to 25s --node c3
@@ -169,6 +175,14 @@ change the run.`,
 				o.Trace = cmd.ErrOrStderr()
 			}
 
+			var result *harness.Result
+			if out != "" {
+				result, err = newSimResult(out, "sim run", s)
+				if err != nil {
+					return fmt.Errorf("sim run: %w", err)
+				}
+			}
+
 			tuneRuntime(s)
 			stop, err := startProfile(profile)
 			if err != nil {
@@ -194,6 +208,10 @@ change the run.`,
 				err = fmt.Errorf("sim: %d violations; reproduce with: sim run --scenario %s --seed %d%s",
 					report.ViolationCount, name, o.Seed, flagText)
 			}
+			if err == nil && result != nil {
+				result.Note("seed %d, history %s", o.Seed, report.History)
+				err = study.WriteRun(out, result, report)
+			}
 			return err
 		},
 	}
@@ -212,6 +230,7 @@ change the run.`,
 		"override the faults: all, none, or comma-separated `kinds`; the seed determines their times")
 	f.StringVar(&over.model, "model", "",
 		"take the CPU, disk and network costs from this `file`, written by 'calibrate'")
+	f.StringVar(&out, "out", "", "write the raw data and plots of a run without violations to `directory`")
 	f.StringVar(&profile, "cpuprofile", "", "write a CPU profile to `file`")
 	f.BoolVar(&traceScheduler, "trace-scheduler", false, "log every scheduling step to standard error")
 	f.BoolVar(&quiet, "quiet", false, "do not print progress")
@@ -394,4 +413,14 @@ func saveFailure(ctx context.Context, dir string, o scenario.Outcome) error {
 		return fmt.Errorf("save seed %d: %w", o.Seed, err)
 	}
 	return nil
+}
+
+// newSimResult returns an empty result of a command that runs s, after checking that it can be
+// written to dir.
+func newSimResult(dir, command string, s *spec.Scenario) (*harness.Result, error) {
+	values, err := keys.Of(s)
+	if err != nil {
+		return nil, err
+	}
+	return harness.New(command, values, nil), harness.CheckDir(dir, command)
 }

@@ -3,12 +3,10 @@ package lab
 import (
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
-	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -93,11 +91,16 @@ func (s *searchFlags) run(cmd *cobra.Command) error {
 		defer debug.SetGCPercent(debug.SetGCPercent(sweepGCPercent))
 	}
 
+	result, err := newSimResult(s.out, "sim search", s.Base)
+	if err != nil {
+		return err
+	}
+
 	m, err := metastability.Search(cmd.Context(), s.Options)
 	if err != nil {
 		return err
 	}
-	if err := s.report(cmd.OutOrStdout(), m); err != nil {
+	if err := s.report(cmd.OutOrStdout(), result, m); err != nil {
 		return err
 	}
 
@@ -121,26 +124,18 @@ func (s *searchFlags) run(cmd *cobra.Command) error {
 		len(failures), len(m.Runs), file)
 }
 
-// report draws the map in the output directory, and prints the outcome.
-func (s *searchFlags) report(out io.Writer, m *metastability.Map) error {
-	files, err := plot.Render(m.Figure("recovery", "Time until goodput returns after a fault (simulated)"))
-	if err != nil {
+// report writes the map to the output directory, and prints the outcome.
+func (s *searchFlags) report(out io.Writer, result *harness.Result, m *metastability.Map) error {
+	m.Record(result, "recovery")
+	figure := m.Figure("recovery", "Time until goodput returns after a fault (simulated)")
+	if err := result.Write(s.out, []plot.Figure{figure}, nil); err != nil {
 		return err
-	}
-	if err := os.MkdirAll(s.out, 0o755); err != nil {
-		return err
-	}
-
-	for _, name := range slices.Sorted(maps.Keys(files)) {
-		if err := harness.ReplaceFile(filepath.Join(s.out, name), files[name]); err != nil {
-			return err
-		}
 	}
 
 	if s.asJSON {
 		return writeJSON(out, m)
 	}
-	_, err = fmt.Fprintf(out, "capacity %s operations per second\n%d of %d runs recovered within %v; see %s\n",
+	_, err := fmt.Fprintf(out, "capacity %s operations per second\n%d of %d runs recovered within %v; see %s\n",
 		plot.Number(m.Capacity), len(m.Runs)-len(m.Failures()), len(m.Runs), s.Within,
 		filepath.Join(s.out, "recovery.png"))
 	return err
