@@ -2,6 +2,7 @@ package master
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
@@ -371,4 +373,55 @@ func TestResumedRenameSparesLaterWrite(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestResumedRenameKnowsItsDirectory checks that a rename whose reply was lost succeeds, and leaves
+// alone the directory that another program has since created at its source.
+func TestResumedRenameKnowsItsDirectory(t *testing.T) {
+	testenv.Virtual(t, testResumedRenameKnowsItsDirectory)
+}
+
+func testResumedRenameKnowsItsDirectory(t *testing.T) {
+	dir := t.TempDir()
+	renameAndRecreate := func() {
+		if err := errors.Join(os.Rename(dir+"/d", dir+"/e"), os.MkdirAll(dir+"/d/theirs", 0o755)); err != nil {
+			t.Error(err)
+		}
+	}
+
+	r := newMountedRig(t, func(c *Config) {
+		c.OpenStore = func(context.Context, dfs.Path, string, map[string]string) (ufs.Store, error) {
+			return local.Open(c.Host, dir, local.Options{})
+		}
+	}, interceptFirst(renameAndRecreate))
+	r.must(opMkdir("/m/d"))
+
+	r.must(opRename("/m/d", "/m/e"))
+	if _, err := os.Stat(dir + "/d/theirs"); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestRenameOutlastsReadOnly checks that a rename that the store has made is committed, although the
+// mount has become read-only meanwhile.
+func TestRenameOutlastsReadOnly(t *testing.T) { testenv.Virtual(t, testRenameOutlastsReadOnly) }
+
+func testRenameOutlastsReadOnly(t *testing.T) {
+	var r *rig
+	r = newMountedRig(t, interceptFirst(func() {
+		ctx := context.Background()
+		mount := r.m.state.Mounts().At("/m")
+		frozen := *mount
+		frozen.ReadOnly = true
+
+		renameErr := r.space.Open(r.h, "a").Rename(ctx, "f", "g", ufs.RenameOptions{})
+		_, err := r.m.leader.Load().Evaluator.UpdateMount(ctx, namespace.Request{}, mount, &frozen)
+		if err := errors.Join(renameErr, err); err != nil {
+			t.Error(err)
+		}
+	}))
+	r.mustPut("/m/f", "THROUGH")
+
+	r.must(opRename("/m/f", "/m/g"))
+	r.must(opStat("/m/g"))
 }

@@ -188,17 +188,17 @@ func testRenameAlreadyInStore(t *testing.T) {
 	}))
 
 	r.mustPut("/m/f", "THROUGH")
+	r.must(opRename("/m/f", "/m/g"))
+	if s := r.must(opStat("/m/g")).Status; s.Version != 1 {
+		t.Errorf("status %v", s)
+	}
+
 	r.mustPut("/m/raced", "THROUGH")
 	if err := r.space.Open(r.h, "a").Rename(context.Background(), "raced", "won", ufs.RenameOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := r.do(opRename("/m/raced", "/m/won")); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("a rename that another cluster has made: %v", err)
-	}
-
-	r.must(opRename("/m/f", "/m/g"))
-	if s := r.must(opStat("/m/g")).Status; s.Version != 1 {
-		t.Errorf("status %v", s)
 	}
 
 	r.remove("g") // Now the store has neither source nor target.

@@ -22,7 +22,8 @@ type RenameOptions struct {
 	// When Retry resumes the rename of a file, it replaces no other. An object store keeps that
 	// object's encryption.
 	Replaces string
-	// Source has the fingerprint and the size of the file being renamed, if the caller knows them.
+	// Source has the fingerprint and the size of the file being renamed, or the DirectoryID of
+	// the directory, if the caller knows them.
 	Source Entry
 	// IfReplaces makes the rename of a file fail with Stale unless the target has the fingerprint
 	// Replaces.

@@ -245,7 +245,8 @@ func (r *retry) repeatRename(ctx context.Context, from, to string, o RenameOptio
 // resumeAtomicRename repeats a rename in a file system, unless the source has left its path.
 func (r *retry) resumeAtomicRename(ctx context.Context, from, to string, o RenameOptions) error {
 	source, err := r.Store.Stat(ctx, from)
-	if err == nil && o.Source.Fingerprint != "" && source.Fingerprint != o.Source.Fingerprint {
+	otherFile := o.Source.Fingerprint != "" && source.Fingerprint != o.Source.Fingerprint
+	if err == nil && (otherFile || source.OtherDirectory(o.Source.DirectoryID)) {
 		return r.checkRenamed(ctx, from, to, o)
 	}
 
@@ -259,8 +260,8 @@ func (r *retry) resumeAtomicRename(ctx context.Context, from, to string, o Renam
 }
 
 // checkRenamed returns nil if the target is the result of an atomic rename whose source is gone. A
-// file keeps its fingerprint. Directories and symbolic links have none, so any new entry counts. It
-// returns NotFound if the target is as before, and Unknown if another program has changed it.
+// file keeps its fingerprint, and a directory its ID. If the source has neither, any new entry
+// counts. It returns NotFound if the target is as before, and Unknown if another program has changed it.
 func (r *retry) checkRenamed(ctx context.Context, from, to string, o RenameOptions) error {
 	target, err := r.Store.Stat(ctx, to)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {
@@ -270,7 +271,8 @@ func (r *retry) checkRenamed(ctx context.Context, from, to string, o RenameOptio
 	exists := err == nil
 	unchanged := exists && o.Replaces != "" && target.Fingerprint == o.Replaces
 	if o.Source.Fingerprint == "" {
-		if exists && !unchanged && (target.Dir || !o.Source.Dir) {
+		other := (o.Source.Dir && !target.Dir) || target.OtherDirectory(o.Source.DirectoryID)
+		if exists && !unchanged && !other {
 			return nil
 		}
 	} else if exists && target.Fingerprint == o.Source.Fingerprint {

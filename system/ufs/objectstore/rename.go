@@ -381,6 +381,16 @@ func (r *directoryRename) deleteSources(ctx context.Context) error {
 		}
 	}
 
+	if r.o.Resume { // Compare concurrently. deleteAll then finds the duplicates recorded.
+		err := r.each(ctx, r.s.keys(ctx, r.s.dirKey(r.from), pageKeys), func(o Object) error {
+			_, err := r.isDuplicate(ctx, o, r.from, r.to)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+
 	err := r.deleteAll(ctx, r.from, true, func(o Object) (bool, error) {
 		if isBookkeeping(o, r.s.dirKey(r.from)) {
 			return true, nil

@@ -226,7 +226,7 @@ func (e *Evaluator) CheckRename(r Request, from, to dfs.Path, noReplace bool) (s
 func (e *Evaluator) planRename(r *Request, from, to dfs.Path, noReplace bool) (renamePlan, error) {
 	const what = "rename"
 	var plan renamePlan
-	if err := checkRenamePaths(e.m.Mounts(), from, to); err != nil {
+	if err := checkRenamePaths(e.m.Mounts(), from, to, r.Rename != nil); err != nil {
 		return plan, err
 	}
 
@@ -316,8 +316,8 @@ func checkMove(r *Request, src *found, to *inodestore.Inode, p dfs.Path) error {
 }
 
 // checkRenamePaths rejects a rename of the root, of a directory into itself, of a mount point or
-// its ancestors, between mounts, or in a read-only mount.
-func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
+// its ancestors, between mounts, or in a read-only mount unless the under store has begun it.
+func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path, begun bool) error {
 	const what = "rename"
 	if from.IsRoot() || to.IsRoot() {
 		return dfs.Errorf(dfs.InvalidArgument, what, string(from), "the root cannot be renamed or replaced")
@@ -339,7 +339,7 @@ func checkRenamePaths(mounts *mounttable.Table, from, to dfs.Path) error {
 			"%q is in another under-store mount: move the files with 'forebay fs mv'", to)
 	}
 
-	if a != nil && a.ReadOnly {
+	if a != nil && a.ReadOnly && !begun {
 		return a.ErrReadOnly(what, from)
 	}
 	return checkName(what, to, rel)
@@ -384,9 +384,10 @@ type Rename struct {
 	Stopped   bool `json:",omitempty"` // the under store must not be changed further, as after a restore
 
 	// Stored is the source as the under store has it, or nil if it is not persisted.
-	Stored     *RenamedObject `json:",omitempty"`
-	Replaces   string         `json:",omitempty"` // see ufs.RenameOptions
-	IfReplaces bool           `json:",omitempty"`
+	Stored      *RenamedObject `json:",omitempty"`
+	DirectoryID string         `json:",omitempty"` // of the source, in a file system; see ufs.Entry
+	Replaces    string         `json:",omitempty"` // see ufs.RenameOptions
+	IfReplaces  bool           `json:",omitempty"`
 	// Committed is set by the entry that renames the inode, if the under store has yet to delete the
 	// source. It describes what was copied.
 	Committed *RenamedObject `json:",omitempty"`

@@ -177,6 +177,15 @@ func renameLocked(
 		record.IfReplaces = r.OnlyIf != nil && target.Persist == dfs.Persisted && record.Replaces != ""
 	}
 
+	if at.Mount.POSIX && (source.IsDir() || source.Persist == dfs.Persisted) {
+		// A file system does not report its progress. If it is down already, fail instead of waiting.
+		entry, err := at.Store.Stat(ctx, at.Mount.Path.Relative(from))
+		if err != nil && !understore.IsAbsent(err) {
+			return nil, dfs.Wrap(err, "rename in the under store", string(from))
+		}
+		record.DirectoryID = entry.DirectoryID
+	}
+
 	if err := c.Evaluator.BeginRename(c.Ctx, r.Lock, record); err != nil {
 		return nil, err
 	}

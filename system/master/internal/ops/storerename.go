@@ -157,16 +157,12 @@ func withCause(err error, op string, p dfs.Path, cause error) error {
 
 // move renames the entry at a location of the under store to the path target in that store.
 func (s *storeRename) move(ctx context.Context, at understore.Location, target string, o ufs.RenameOptions) error {
+	o.Source.DirectoryID = s.record.DirectoryID
 	if !at.Mount.POSIX || s.progress.Started {
 		return at.Store.Rename(ctx, at.Rel, target, o)
 	}
 
-	// A file system does not report its progress. If it is down already, fail instead of waiting.
-	if _, err := at.Store.Stat(ctx, at.Rel); err != nil {
-		return err
-	}
-
-	s.progress.Started = true
+	s.progress.Started = true // A file system does not report its progress.
 	err := at.Store.Rename(ctx, at.Rel, target, o)
 	if ufs.IsRenameRefusal(err) || dfs.IsKind(err, dfs.PermissionDenied) {
 		s.progress.Started = false
@@ -231,7 +227,7 @@ func (s *storeRename) removeReplaced(ctx context.Context, store ufs.Store, targe
 	}
 
 	resumed := s.progress.Started
-	if resumed && !dir && there.Fingerprint != s.record.Replaces {
+	if resumed && (there.Dir != dir || there.Fingerprint != s.record.Replaces) {
 		return ufs.ErrRenameOvertaken(string(s.record.From), string(s.record.To))
 	}
 
