@@ -259,8 +259,8 @@ func (m *Map) Failures() []Run {
 	return failed
 }
 
-// Record adds the map to r as the case name, with a system for each trigger, and adds its totals to the
-// case "totals".
+// Record adds the map to r as the case name, with a system for each trigger, and adds its totals to
+// the case "totals".
 func (m *Map) Record(r *harness.Result, name string) {
 	r.AddSimulated(harness.Point{Case: "totals", System: name}, 1, harness.Metrics{
 		"capacity_per_s": m.Capacity, "runs": float64(len(m.Runs)), "not_recovered": float64(len(m.Failures())),

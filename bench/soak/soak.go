@@ -376,7 +376,8 @@ func (r *run) schedule(began time.Time) killloop.Schedule {
 	}
 }
 
-// fault prepares the kill of a process of the given kind. victim is the index of a master or worker.
+// fault prepares the kill of a process of the given kind. victim is the index of a master or
+// worker.
 func (r *run) fault(ctx context.Context, kind string, victim int, downtime time.Duration) (killloop.Fault, error) {
 	f := killloop.Fault{Method: killloop.Kill, Downtime: downtime}
 	f.Recovered = func(context.Context, killloop.Times) error {

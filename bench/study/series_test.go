@@ -12,7 +12,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario/measure"
 )
 
-// TestWriteRun checks the raw data of a run with an outage, and that only plots with data are drawn.
+// TestWriteRun checks the raw data of a run with an outage, and that only plots with data are
+// drawn.
 func TestWriteRun(t *testing.T) {
 	report := &measure.Report{
 		Scenario: "test",

@@ -29,10 +29,10 @@ var killedRenames = map[string]killedRename{
 	"directory onto one": {from: "d", to: "empty", file: "/f"},
 }
 
-// TestRenameSurvivesLeaderKills kills the leader after each request to the store, each change of the
-// store and each journal entry of a rename. With a client that retries, the rename must succeed.
-// Without one, the result must be the old or the new state. Either way the file keeps its content
-// and permissions, and the store has nothing left over.
+// TestRenameSurvivesLeaderKills kills the leader after each request to the store, each change of
+// the store and each journal entry of a rename. With a client that retries, the rename must
+// succeed. Without one, the result must be the old or the new state. Either way the file keeps its
+// content and permissions, and the store has nothing left over.
 func TestRenameSurvivesLeaderKills(t *testing.T) {
 	for _, kind := range []string{"directory store", "bucket", "bucket with new fingerprints"} {
 		for name, r := range killedRenames {

@@ -159,7 +159,8 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 	})
 }
 
-// TestStoppedDirectoryStaysPrivate checks the copies of a directory rename that no leader continues.
+// TestStoppedDirectoryStaysPrivate checks the copies of a directory rename that no leader
+// continues.
 func TestStoppedDirectoryStaysPrivate(t *testing.T) {
 	onStoppedChange(t, "copied", true, renameStopCauses, func(s *stoppedChange) {
 		s.interruptRename("d", "e")

@@ -115,9 +115,9 @@ func TestRetryAfterLeaderDied(t *testing.T) {
 	}
 }
 
-// TestRenameTargetOverwritten checks a rename in a file system whose reply is lost, and whose target
-// is overwritten before the next attempt. Nothing proves that the rename was applied, so its outcome
-// is unknown, and the namespace follows the store.
+// TestRenameTargetOverwritten checks a rename in a file system whose reply is lost, and whose
+// target is overwritten before the next attempt. Nothing proves that the rename was applied, so its
+// outcome is unknown, and the namespace follows the store.
 func TestRenameTargetOverwritten(t *testing.T) { testenv.Virtual(t, testRenameTargetOverwritten) }
 
 func testRenameTargetOverwritten(t *testing.T) {

@@ -351,8 +351,8 @@ func testRetrySparesLaterWrite(t *testing.T) {
 	}
 }
 
-// TestResumedRenameSparesLaterWrite checks that a rename does not destroy what another program wrote
-// after its first attempt.
+// TestResumedRenameSparesLaterWrite checks that a rename does not destroy what another program
+// wrote after its first attempt.
 func TestResumedRenameSparesLaterWrite(t *testing.T) {
 	for name, c := range map[string]struct{ from, to, written string }{
 		"source":      {"/m/f", "/m/g", "f"},
@@ -402,8 +402,8 @@ func testResumedRenameKnowsItsDirectory(t *testing.T) {
 	}
 }
 
-// TestRenameOutlastsReadOnly checks that a rename that the store has made is committed, although the
-// mount has become read-only meanwhile.
+// TestRenameOutlastsReadOnly checks that a rename that the store has made is committed, although
+// the mount has become read-only meanwhile.
 func TestRenameOutlastsReadOnly(t *testing.T) { testenv.Virtual(t, testRenameOutlastsReadOnly) }
 
 func testRenameOutlastsReadOnly(t *testing.T) {

@@ -34,8 +34,9 @@ type RenameOptions struct {
 
 	// Only a store that renames by copying uses the other fields, each of which may be nil.
 
-	// Copied is called for each file whose copy has another fingerprint. It gets the file's old path
-	// and both fingerprints. Calls may be concurrent, and may be made for a rename that then fails.
+	// Copied is called for each file whose copy has another fingerprint. It gets the file's old
+	// path and both fingerprints. Calls may be concurrent, and may be made for a rename that then
+	// fails.
 	Copied func(path, before, after string)
 	// Commit is called when the target is complete and the source is still intact, with the entry
 	// that was copied. If it returns an error, the store deletes nothing at either path.

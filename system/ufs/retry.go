@@ -261,7 +261,8 @@ func (r *retry) resumeAtomicRename(ctx context.Context, from, to string, o Renam
 
 // checkRenamed returns nil if the target is the result of an atomic rename whose source is gone. A
 // file keeps its fingerprint, and a directory its ID. If the source has neither, any new entry
-// counts. It returns NotFound if the target is as before, and Unknown if another program has changed it.
+// counts. It returns NotFound if the target is as before, and Unknown if another program has
+// changed it.
 func (r *retry) checkRenamed(ctx context.Context, from, to string, o RenameOptions) error {
 	target, err := r.Store.Stat(ctx, to)
 	if err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory) {

@@ -161,8 +161,8 @@ type Store interface {
 	// Remove removes an object, a symbolic link or an empty directory.
 	Remove(ctx context.Context, path string) error
 	// Rename moves an object or a directory tree, creating the target's parents as needed. It
-	// replaces a target object or an empty target directory. An object store copies, calls o.Commit,
-	// and then deletes. After an error, o.Progress tells how far it got.
+	// replaces a target object or an empty target directory. An object store copies, calls
+	// o.Commit, and then deletes. After an error, o.Progress tells how far it got.
 	Rename(ctx context.Context, from, to string, o RenameOptions) error
 	// Mkdir creates a directory and any missing parents. An existing directory is not an error, and
 	// keeps its attributes.

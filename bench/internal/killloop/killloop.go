@@ -1,6 +1,6 @@
-// Package killloop stops and restarts the processes of a real cluster, one at a time. The soak test,
-// the crash test and the measurement of failovers differ only in which process they choose, and in
-// what they wait for afterwards.
+// Package killloop stops and restarts the processes of a real cluster, one at a time. The soak
+// test, the crash test and the measurement of failovers differ only in which process they choose,
+// and in what they wait for afterwards.
 package killloop
 
 import (

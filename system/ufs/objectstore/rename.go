@@ -42,7 +42,8 @@ const (
 // changes there meanwhile stay at the source.
 //
 // The copies of a directory replace nothing. If one fails for good, Rename removes the others.
-// After a transient error, a call with the same paths and ID and with o.Resume continues the rename.
+// After a transient error, a call with the same paths and ID and with o.Resume continues the
+// rename.
 func (s *Store) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	if err := ufs.CheckRename(from, to); err != nil {
 		return err
@@ -373,7 +374,8 @@ func (r *directoryRename) run(ctx context.Context, missing error) error {
 	return r.deleteSources(ctx)
 }
 
-// deleteSources ends a committed rename. It deletes the claim last, so a rename without one is over.
+// deleteSources ends a committed rename. It deletes the claim last, so a rename without one is
+// over.
 func (r *directoryRename) deleteSources(ctx context.Context) error {
 	if r.phase == notStarted {
 		if err := r.readMark(ctx); err != nil || r.phase == notStarted {
@@ -473,7 +475,8 @@ func (r *directoryRename) each(
 	return dfs.Wrap(first, opRename, r.from)
 }
 
-// isBookkeeping reports whether o is the marker of the directory with the key dir, or a claim on it.
+// isBookkeeping reports whether o is the marker of the directory with the key dir, or a claim on
+// it.
 func isBookkeeping(o Object, dir string) bool {
 	return (o.Key == dir && o.Size == 0) || o.Key == dir+renameMark
 }

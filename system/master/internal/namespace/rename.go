@@ -388,8 +388,8 @@ type Rename struct {
 	DirectoryID string         `json:",omitempty"` // of the source, in a file system; see ufs.Entry
 	Replaces    string         `json:",omitempty"` // see ufs.RenameOptions
 	IfReplaces  bool           `json:",omitempty"`
-	// Committed is set by the entry that renames the inode, if the under store has yet to delete the
-	// source. It describes what was copied.
+	// Committed is set by the entry that renames the inode, if the under store has yet to delete
+	// the source. It describes what was copied.
 	Committed *RenamedObject `json:",omitempty"`
 
 	// These identify the client's mutation, so that its retry gets the same result.

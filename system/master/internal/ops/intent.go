@@ -94,9 +94,9 @@ func (x *Executor) current(p redoRecord) bool {
 	return x.Began.Sub(p.Began) < understore.OperationTimeout
 }
 
-// resume restarts the mutation in a redo record in a goroutine if the record is current, and reports
-// whether it did. It does not wait for the path lock, because the old leader held the locks of all
-// redo records at the same time, so they cannot conflict.
+// resume restarts the mutation in a redo record in a goroutine if the record is current, and
+// reports whether it did. It does not wait for the path lock, because the old leader held the locks
+// of all redo records at the same time, so they cannot conflict.
 func (x *Executor) resume(r namespace.Request, logged []byte) bool {
 	p, op, ok := decodeRedoRecord(logged)
 	if !ok || !x.current(p) {

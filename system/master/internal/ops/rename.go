@@ -178,7 +178,8 @@ func renameLocked(
 	}
 
 	if at.Mount.POSIX && (source.IsDir() || source.Persist == dfs.Persisted) {
-		// A file system does not report its progress. If it is down already, fail instead of waiting.
+		// A file system does not report its progress. If it is down already, fail instead of
+		// waiting.
 		entry, err := at.Store.Stat(ctx, at.Mount.Path.Relative(from))
 		if err != nil && !understore.IsAbsent(err) {
 			return nil, dfs.Wrap(err, "rename in the under store", string(from))

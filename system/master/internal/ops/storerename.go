@@ -276,8 +276,8 @@ func (s *storeRename) commit(copied *ufs.Entry) error {
 	op := &proto.Rename{Source: string(record.From), Target: string(record.To), NoReplace: record.NoReplace}
 	out, err := c.Evaluator.Rename(c.Ctx, r, record.From, record.To, op, c.Blocks.FreeFile)
 	if err != nil && r.Session != 0 {
-		// The client's session may have ended, or may no longer wait for this request. The store has
-		// changed nevertheless.
+		// The client's session may have ended, or may no longer wait for this request. The store
+		// has changed nevertheless.
 		r.Session, r.Sequence = 0, 0
 		out, err = c.Evaluator.Rename(c.Ctx, r, record.From, record.To, op, c.Blocks.FreeFile)
 	}
