@@ -179,7 +179,8 @@ func (p *crashProfile) schedule() killloop.Schedule {
 
 		f.Recovered = func(ctx context.Context, _ killloop.Times) error {
 			p.run.update(func(report *Report) { report.Kills[n.Role]++ })
-			if f.Method == killloop.Erase { // Some files have one copy left, and must be persisted before the next loss.
+			if f.Method == killloop.Erase {
+				// Some files have one copy left, and must be persisted before the next loss.
 				return p.verifyAll(ctx)
 			}
 			return nil

@@ -132,8 +132,8 @@ func testCacheRefuses(t *testing.T) {
 		{"/only", 2, dfs.Incomplete}} {
 		s, err := c.client.Stat(c.ctx, string(test.path))
 		c.ok(err)
-		if _, err := jobclient.For(c.client).Cache(c.ctx, s, test.copies, nil); (err != nil || test.want != dfs.Unknown) &&
-			!dfs.IsKind(err, test.want) {
+		_, err := jobclient.For(c.client).Cache(c.ctx, s, test.copies, nil)
+		if (err != nil || test.want != dfs.Unknown) && !dfs.IsKind(err, test.want) {
 			t.Errorf("%s: %v", test.path, err)
 		}
 	}

@@ -28,7 +28,8 @@ func (s *Scheduler) Control(now time.Time, id uint64, action proto.ControlJobReq
 	case action == proto.ControlJobRequest_CANCEL:
 		s.end(now, e, proto.JobState_JOB_CANCELED, "")
 	case action == proto.ControlJobRequest_PAUSE && isSwitching(e.job):
-		return nil, dfs.Errorf(dfs.Conflict, op, "", "job %d keeps its mount read-only: let it finish, or cancel it", id)
+		return nil, dfs.Errorf(dfs.Conflict, op, "",
+			"job %d keeps its mount read-only: let it finish, or cancel it", id)
 	case action == proto.ControlJobRequest_PAUSE:
 		e.job.State = proto.JobState_JOB_PAUSED
 		s.put(e)

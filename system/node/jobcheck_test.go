@@ -98,7 +98,8 @@ func TestWhatFindsDamage(t *testing.T) {
 		}
 
 		content[2<<20] = value
-		if err := errors.Join(os.WriteFile(path, content, 0), os.Chtimes(path, time.Time{}, before.ModTime())); err != nil {
+		err = errors.Join(os.WriteFile(path, content, 0), os.Chtimes(path, time.Time{}, before.ModTime()))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -391,7 +391,8 @@ func testPolicyRequests(t *testing.T) {
 			if code != exitUsage || errs == "" || len(f.changed) != 0 {
 				t.Errorf("%s: code %d, %s%s, asked %v", test.line, code, out, errs, f.changed)
 			}
-		case code != exitOK || errs != "" || len(f.changed) == 0 || !gproto.Equal(f.changed[len(f.changed)-1], test.want):
+		case code != exitOK || errs != "" || len(f.changed) == 0 ||
+			!gproto.Equal(f.changed[len(f.changed)-1], test.want):
 			t.Errorf("%s: code %d, %s%s, asked %v, want %v", test.line, code, out, errs, f.changed, test.want)
 		}
 	}

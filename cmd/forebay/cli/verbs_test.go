@@ -151,7 +151,8 @@ func testVerbWithoutExecutor(t *testing.T) {
 	s := &shell{t: t, environ: []string{"FOREBAY_MASTERS=" + address, "FOREBAY_CLIENT_USER=root"}}
 	s.waits("leader", "admin", "report")
 	s.play("", twoStores(t, s), []step{
-		{line: "fs rm -r /a/d", code: exitUnavailable, errs: "canceled before it started, because no worker is running"},
+		{line: "fs rm -r /a/d", code: exitUnavailable,
+			errs: "canceled before it started, because no worker is running"},
 		{line: "job ls --json", out: "[]\n"},
 		{line: "fs rm /a/d/f"},
 		{line: "fs load --background /a/d", out: "2\n"}, {line: "job stat 2", has: "queued"},

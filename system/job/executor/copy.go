@@ -333,7 +333,8 @@ func (t *attempt) createCopy(
 	w, err := t.c.Create(ctx, string(target),
 		append(how, client.WithMode(permissionsOf(s).commonMode()&^dfs.ModeSetID),
 			client.WithModTime(s.ModTime), client.WithWriteType(writeType),
-			client.WithBlockSize(cmp.Or(t.job.Spec.BlockSize, s.BlockSize)), client.WithDurableReplicas(s.ReplicationDurable))...)
+			client.WithBlockSize(cmp.Or(t.job.Spec.BlockSize, s.BlockSize)),
+			client.WithDurableReplicas(s.ReplicationDurable))...)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return nil, t.errChanged(target.Parent())
 	}

@@ -277,7 +277,8 @@ func testRenameFailures(t *testing.T) {
 		})
 
 		var progress ufs.RenameProgress
-		err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{Progress: &progress})
+		s := openFake(t, server, "s3://bucket")
+		err := s.Rename(t.Context(), "from", "to", ufs.RenameOptions{Progress: &progress})
 		if err == nil || !strings.Contains(err.Error(), "from/25") {
 			t.Errorf("%s: %v", name, err)
 		}

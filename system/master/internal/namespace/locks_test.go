@@ -269,7 +269,8 @@ func testLocksBlockMountSwap(t *testing.T) {
 		if _, err := l.lock(holder, op); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := l.e.ChangeMount(background, asRoot, "/b", &proto.ChangeMount{Swap: "/a"}); !dfs.IsKind(err, dfs.Conflict) {
+		swap := &proto.ChangeMount{Swap: "/a"}
+		if _, err := l.e.ChangeMount(background, asRoot, "/b", swap); !dfs.IsKind(err, dfs.Conflict) {
 			t.Fatalf("swap with a locked file: %v, want Conflict", err)
 		}
 	}

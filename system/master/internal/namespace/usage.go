@@ -66,7 +66,8 @@ func newUsage(parent dfs.InodeID) Usage {
 // fields returns the signed fields in the order in which they are stored.
 func (u *Usage) fields() [14]*int64 {
 	return [...]*int64{
-		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.PolicySettings, &u.Quota.Inodes, &u.Quota.Bytes,
+		&u.Files, &u.Directories, &u.Bytes, &u.Unpersisted, &u.Unloaded, &u.PolicySettings,
+		&u.Quota.Inodes, &u.Quota.Bytes,
 		&u.Changed, &u.Moved, &u.Oldest, &u.Newest, &u.Share.Guaranteed, &u.Share.Max,
 	}
 }

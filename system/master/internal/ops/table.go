@@ -92,8 +92,8 @@ func operations() []spec {
 			blocks: true, detached: always},
 		{handler: pathMutation((*op).GetUnmount, unmount), roles: managers, audit: administers,
 			blocks: true, detached: always},
-		{handler: pathMutation((*op).GetChangeMount, changeMount), roles: managers | security.Worker, audit: administers,
-			blocks: true, detached: always},
+		{handler: pathMutation((*op).GetChangeMount, changeMount), roles: managers | security.Worker,
+			audit: administers, blocks: true, detached: always},
 
 		{handler: pathMutation((*op).GetFree, free), roles: clients, audit: mutates,
 			needsEntry: true, blocks: true, symlinks: followEntry},

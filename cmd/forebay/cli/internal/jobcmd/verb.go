@@ -140,7 +140,8 @@ func (v *Verb) Follow(ctx context.Context, c *client.Client, j *pb.Job) error {
 	case errors.Is(err, errNoExecutor):
 		return v.cancel(ctx, c, j, dfs.Unavailable, "was canceled before it started, because "+noExecutorText)
 	case err != nil && ctx.Err() != nil:
-		return v.cancel(ctx, c, j, dfs.Canceled, "was canceled, and stops within a few seconds; its work so far remains")
+		return v.cancel(ctx, c, j, dfs.Canceled,
+			"was canceled, and stops within a few seconds; its work so far remains")
 	case err != nil:
 		return dfs.Errorf(dfs.KindOf(err), "watch job", "", "job %d continues: see 'forebay job watch %d': %v",
 			j.Id, j.Id, err)
