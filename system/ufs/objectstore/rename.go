@@ -514,7 +514,7 @@ func (r *directoryRename) copy(ctx context.Context, o Object) error {
 	case err == nil:
 		return r.recordCopy(source, target)
 	case dfs.IsKind(err, dfs.AlreadyExists):
-		return dfs.Errorf(dfs.NotEmpty, "copy", path, "another program has written %q", r.s.path(target.Key))
+		return dfs.Errorf(dfs.Conflict, "copy", path, "another program has written %q", r.s.path(target.Key))
 	case !dfs.IsKind(err, dfs.NotFound):
 		return err
 	}

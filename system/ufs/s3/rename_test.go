@@ -41,7 +41,8 @@ func testRenameSparesFilledTarget(t *testing.T) {
 
 		for _, o := range []ufs.RenameOptions{{ID: 2}, {ID: 2, Resume: true}, {ID: 1, Resume: true}} {
 			err := s.Rename(t.Context(), "from", "to", o)
-			if got, _ := server.Get("to/f"); !dfs.IsKind(err, dfs.NotEmpty) || got != "another program's" {
+			refused := dfs.IsKind(err, dfs.NotEmpty) || (o.ID == 1 && dfs.IsKind(err, dfs.Conflict))
+			if got, _ := server.Get("to/f"); !refused || got != "another program's" {
 				t.Fatalf("after request %d, rename %d returned %v, and the target holds %q", at, o.ID, err, got)
 			}
 		}
@@ -67,7 +68,7 @@ func testRenameSparesConcurrentTarget(t *testing.T) {
 
 	err := openFake(t, server, "s3://bucket").Rename(t.Context(), "from", "to", ufs.RenameOptions{})
 	keys := strings.Join(server.Keys(), " ")
-	if got, _ := server.Get("to/b"); !dfs.IsKind(err, dfs.NotEmpty) || got != "another program's" {
+	if got, _ := server.Get("to/b"); !dfs.IsKind(err, dfs.Conflict) || got != "another program's" {
 		t.Errorf("the rename returned %v, and the target holds %q", err, got)
 	} else if keys != "from/a from/b to/b" {
 		t.Errorf("the bucket has %s", keys)

@@ -217,6 +217,9 @@ func move(ctx context.Context, c *client.Client, args []string, replace bool) er
 		(kind.Retryable() || kind == dfs.DeadlineExceeded || kind == dfs.UnderStore || kind == dfs.Unknown) {
 		return firstErr // The rename may have had an effect.
 	}
+	if kind == dfs.Conflict {
+		return firstErr // Another program may have created the target during the rename.
+	}
 
 	if isSymlink(ctx, c, args[0]) && isSymlink(ctx, c, args[1]) && !strings.HasSuffix(args[1], "/") {
 		if !replace {
