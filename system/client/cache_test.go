@@ -132,7 +132,7 @@ func testCacheRefuses(t *testing.T) {
 		{"/only", 2, dfs.Incomplete}} {
 		s, err := c.client.Stat(c.ctx, string(test.path))
 		c.ok(err)
-		_, err := jobclient.For(c.client).Cache(c.ctx, s, test.copies, nil)
+		_, err = jobclient.For(c.client).Cache(c.ctx, s, test.copies, nil)
 		if (err != nil || test.want != dfs.Unknown) && !dfs.IsKind(err, test.want) {
 			t.Errorf("%s: %v", test.path, err)
 		}
