@@ -43,9 +43,10 @@ func TestFidelityCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	// With --quick, noise can make any single cost 0, so check only a sum.
-	if _, reads := m.Methods["/forebay.v1.Data/Read"]; m.Commit == "" || m.Machine.Kernel == "" || !reads ||
-		m.Journal.EntryNs+m.Journal.SyncNs <= 0 {
+	// With --quick, noise decides how the time of an operation is split between its costs, and can
+	// make all of the journal's 0. Only the total is certain: a stat costs the leader something.
+	stat := m.Methods["/forebay.v1.Metadata/Stream"].Server.MessageNs + m.Operations[model.Status].ServerNs
+	if _, reads := m.Methods["/forebay.v1.Data/Read"]; m.Commit == "" || m.Machine.Kernel == "" || !reads || stat <= 0 {
 		t.Errorf("the model: %+v", m)
 	}
 
