@@ -6,14 +6,17 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/content"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/node/nodetest"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -190,4 +193,33 @@ func testReplacementIsNotReached(t *testing.T) {
 	read := f.ReadDir(nil, &fuse.ReadIn{Fh: open.Fh}, fuse.NewDirEntryList(make([]byte, 1000), 0))
 	wantStatus(t, fuse.Status(syscall.ESTALE), get, list, read,
 		f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: of}, "user.k", nil), f.RemoveXAttr(nil, &of, "user.k"))
+}
+
+// TestWritesFailAfterRefusedFlush checks that a program learns before its close that its file can
+// no longer be stored, and that it can continue if that changes.
+func TestWritesFailAfterRefusedFlush(t *testing.T) {
+	c, _ := nodetest.Embedded(t)
+	f := unmounted(t, c)
+	flushInBackground := func(n *inode.Node) {
+		content.Of(n).FlushIfDue(time.Now().Add(24 * time.Hour))
+		content.Of(n).FlushIfDirty() // This waits for it.
+	}
+
+	fh := f.create(t, "log", syscall.O_WRONLY).Fh
+	log := f.nodeAt("log")
+	wantStatus(t, fuse.OK, f.write(fh, 0, "a"), f.fsync(fh), f.write(fh, 1, "b"))
+
+	ok(t, admin.For(c).ChangeMount(t.Context(), "/", true, ""))
+	flushInBackground(log)
+	wantStatus(t, fuse.EROFS, f.write(fh, 2, "x"))
+
+	ok(t, admin.For(c).ChangeMount(t.Context(), "/", false, ""))
+	flushInBackground(log)
+	wantStatus(t, fuse.OK, f.write(fh, 2, "c"), f.fsync(fh), f.write(fh, 3, "d"))
+	f.checkCluster(t, "log", "abc")
+
+	ok(t, c.Remove(t.Context(), "/log", client.RemoveOptions{}))
+	flushInBackground(log)
+	wantStatus(t, fuse.Status(syscall.ESTALE), f.write(fh, 4, "x"))
+	f.Release(nil, &fuse.ReleaseIn{Fh: fh})
 }

@@ -40,6 +40,7 @@ type draft struct {
 	changes    merge.Changes // valid only if dirty
 	lockLosses int           // the client's count of lost locks when the draft became dirty
 	flushAt    time.Time     // when the changes are due for a background flush
+	refusal    error         // why the last flush has failed, if more writes would be in vain
 	flusher    flush.Flusher
 }
 
@@ -68,6 +69,8 @@ func (f *File) prepareChange(keep int64) (*draft, error) {
 		if err := f.env.Staging.Admit(); err != nil {
 			return nil, err
 		}
+	} else if err := f.open.draft.refusal; err != nil {
+		return nil, err
 	}
 
 	ctx := context.Background()

@@ -26,7 +26,7 @@ const (
 // If this mount has removed the file, Flush does nothing. If another client has removed or replaced
 // it, Flush returns Stale. After an error the changes remain unflushed, so the next call retries.
 // The exceptions are a merge conflict and a lost lock, after which the copy is set aside in the
-// staging directory.
+// staging directory. After Stale or ReadOnly, writes return that error until a flush succeeds.
 func (f *File) Flush() error {
 	f.lock()
 	defer f.unlock()
@@ -40,6 +40,9 @@ func (f *File) flush() error {
 	}
 
 	published, err := f.open.draft.flusher.Flush(context.Background(), flushedFile{f})
+	if d := f.open.draft; d != nil && (dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.Stale)) {
+		d.refusal = err
+	}
 	if err != nil {
 		return err
 	}
@@ -66,7 +69,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 	}
 
 	old := o.base
-	d.changes = merge.Changes{}
+	d.changes, d.refusal = merge.Changes{}, nil
 	o.flushedLength = d.copy.Length()
 
 	f.update(func() {
