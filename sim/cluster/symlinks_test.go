@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -210,4 +211,35 @@ func TestJobsResolveSymlinks(t *testing.T) {
 		_, err := b.client.ReadFile(ctx, "/real/copy/f")
 		return err
 	})
+}
+
+// TestMoveKeepsSymlinkThatBucketCannotHold checks that a move does not take the only stored copy of
+// a link.
+func TestMoveKeepsSymlinkThatBucketCannotHold(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Jobs: true})
+	directory, directoryURI, directoryErr := b.c.AddStore("nfs")
+	bucket, bucketURI, bucketErr := b.c.AddStore("bucket")
+	if err := errors.Join(directoryErr, bucketErr); err != nil {
+		t.Fatal(err)
+	}
+	bucket.MakeBucket()
+
+	b.step("prepare", func(ctx context.Context) error {
+		return errors.Join(
+			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/nfs", URI: directoryURI}),
+			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/bucket", URI: bucketURI}),
+			b.client.WriteFile(ctx, "/nfs/d/f", []byte("data"), client.WithParents()),
+			b.client.Symlink(ctx, "f", "/nfs/d/link"))
+	})
+
+	j := b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Move, Paths: []string{"/nfs/d"}, Target: "/bucket/d"}))
+	if err := admin.JobError(j); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+		t.Errorf("the move ended with %v, want UnsupportedFeature", err)
+	}
+
+	_, linkErr := directory.Peek("d/link")
+	_, fileErr := bucket.Peek("d/f")
+	if linkErr != nil || fileErr != nil {
+		t.Errorf("the link at its source: %v; the file at its target: %v", linkErr, fileErr)
+	}
 }

@@ -236,8 +236,8 @@ func (t *attempt) copyLink(ctx context.Context, s *dfs.FileStatus, target dfs.Pa
 		return t.errChanged(target)
 	}
 	if s.Persist == dfs.Persisted && made.Persist != dfs.Persisted {
-		t.warn(string(target) +
-			" is a symbolic link, which its under store cannot hold: it exists only in Forebay's namespace")
+		t.warn("the copy of " + string(s.Path) +
+			" exists only in Forebay's namespace, because its under store cannot hold a symbolic link")
 	}
 
 	return t.copyOwner(ctx, s, new(*made))

@@ -100,7 +100,11 @@ func (t *attempt) persistedCopy(
 ) (*dfs.FileStatus, error) {
 	have, err := t.c.Stat(ctx, string(target))
 	switch {
-	case err != nil || s.Symlink() != "":
+	case err != nil:
+	case s.Symlink() != "" && s.Persist == dfs.Persisted && have.Persist != dfs.Persisted:
+		err = dfs.Errorf(dfs.UnsupportedFeature, "move", string(s.Path),
+			"the target's under store cannot hold a symbolic link, so it was kept: remove it if that does not matter")
+	case s.Symlink() != "":
 	case have.Persist != dfs.Persisted:
 		err = dfs.Errorf(dfs.Unavailable, "move", string(s.Path), "its copy %s is not in the under store yet", target)
 	case former:
