@@ -182,3 +182,46 @@ func pathsIn(under *store.Store, dir string) (all string) {
 	}
 	return all
 }
+
+// TestLongRenameOutlastsTimeout checks that a client waits for a rename beyond its timeout, but not
+// for one whose store has failed.
+func TestLongRenameOutlastsTimeout(t *testing.T) {
+	for _, fails := range []bool{false, true} {
+		var model store.Model
+		for i := range model.Latency {
+			model.Latency[i] = store.Latency{Median: time.Second, P99: 2 * time.Second}
+		}
+		b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Store: model})
+
+		under, uri, err := b.c.AddStore("m")
+		if err != nil {
+			t.Fatal(err)
+		}
+		under.MakeBucket()
+		b.step("prepare", func(ctx context.Context) error {
+			return errors.Join(
+				under.Declare(store.Dataset{Dir: "d%02d", File: "f%04d", Files: 2000, PerDir: 2000, Size: 10}),
+				admin.For(b.client).Mount(ctx, admin.Mount{Path: "/m", URI: uri}))
+		})
+
+		var renameErr error
+		returned := false
+		b.n.Go("rename", func() {
+			renameErr = b.client.Rename(context.Background(), "/m/d00", "/m/e")
+			returned = true
+		})
+
+		b.advance(70 * time.Second)
+		if returned {
+			t.Fatalf("the rename returned within two timeouts, with %v", renameErr)
+		}
+		if err := under.SetFaults(store.Faults{Down: fails}); err != nil {
+			t.Fatal(err)
+		}
+
+		b.advance(5 * time.Minute)
+		if !returned || (renameErr != nil) != fails || (fails && !dfs.IsKind(renameErr, dfs.DeadlineExceeded)) {
+			t.Errorf("store down: %t, returned: %t, error: %v", fails, returned, renameErr)
+		}
+	}
+}

@@ -181,11 +181,13 @@ func (s *Manager) Renew(current *Session) error {
 }
 
 // Mutate executes a mutation exactly once, or reports that its outcome is unknown. op and path are
-// used in errors. All waits together are limited by ctx or Config.Timeout.
+// used in errors. All waits together are limited by ctx or Config.Timeout. For a rename, the
+// latter starts again while the under store is working on it, since it could not be stopped.
 //
 // If the session has expired, the mutation moves to a new one only if no attempt can have taken
 // effect.
 func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operation, route Route) (*pb.Result, error) {
+	callerCtx := ctx
 	ctx, cancel := c.Conn.WithDefaultTimeout(ctx)
 	defer cancel()
 
@@ -207,7 +209,11 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 			numbered.NameHint = c.Conn.Cache.NameHint(c.ReadCaller, mutation)
 		}
 
-		result, indeterminate, err := c.Conn.Execute(ctx, c.Caller(current, route), numbered, route)
+		caller := c.Caller(current, route)
+		result, indeterminate, err := c.Conn.Execute(ctx, caller, numbered, route)
+		for dfs.IsKind(err, dfs.DeadlineExceeded) && c.Conn.renameAdvances(callerCtx, caller, numbered) {
+			result, _, err = c.Conn.Execute(callerCtx, caller, numbered, route)
+		}
 		current.End(sequence)
 
 		if dfs.IsKind(err, dfs.SessionExpired) {
@@ -223,6 +229,20 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 		}
 		return result, mutationError(err, op, path, indeterminate)
 	}
+}
+
+// renameProbeTimeout is how long the leader may wait before it says how a rename is doing.
+const renameProbeTimeout = 100 * time.Millisecond
+
+// renameAdvances reports whether operation is a rename that has timed out, but that the leader has
+// finished since or is still working on without errors.
+func (c *Conn) renameAdvances(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) bool {
+	if _, bounded := ctx.Deadline(); bounded || operation.GetRename() == nil {
+		return false
+	}
+
+	_, err := c.Attempt(WithOperationTimeout(ctx, renameProbeTimeout), caller, operation, Unary)
+	return err == nil || (dfs.IsKind(err, dfs.DeadlineExceeded) && dfs.RetryAfter(err) > 0)
 }
 
 // mutationError wraps err, adding a warning if the mutation's outcome is unknown.

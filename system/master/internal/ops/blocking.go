@@ -3,6 +3,8 @@ package ops
 import (
 	"cmp"
 	"context"
+	"sync/atomic"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -21,6 +23,8 @@ type runKey struct {
 type run struct {
 	done host.Event
 	res  *proto.Result
+	// copying is set while an object store works on a rename without errors.
+	copying atomic.Bool
 }
 
 // abandoned reports whether an attempt ended because its own caller gave up.
@@ -34,6 +38,15 @@ func (x *Executor) isRunning(r namespace.Request) bool {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	return x.running[runKey{r.Session, r.Sequence}] != nil
+}
+
+// setCopying sets run.copying for the running attempt of r, if there is one.
+func (x *Executor) setCopying(r namespace.Request, copying bool) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if run := x.running[runKey{r.Session, r.Sequence}]; run != nil {
+		run.copying.Store(copying)
+	}
 }
 
 // enter returns the attempt of mutation r that is already running, if there is one. Otherwise it
@@ -83,7 +96,11 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 			x.start(ctx, r, s, op, run)
 		}
 		if err := run.done.Wait(ctx); err != nil {
-			return errorResult(dfs.Wrap(err, "wait for the under store", s.path(op)))
+			timeout := dfs.Errorf(dfs.KindOf(err), "wait for the under store", s.path(op), "%v", err)
+			if run.copying.Load() {
+				timeout.RetryAfter = time.Millisecond // This asks the client to keep waiting.
+			}
+			return errorResult(timeout)
 		}
 		if mine || !abandoned(run.res) {
 			return run.res
