@@ -103,7 +103,8 @@ func (m *Migration) Prepare(ctx context.Context, c *client.Client, spec *pb.JobS
 		err = dfs.Errorf(dfs.InvalidArgument, op, "/",
 			"the root mount cannot be migrated: migrate the mounts below it, or copy its files")
 	case old == nil:
-		err = dfs.Errorf(dfs.NotFound, op, string(m.Path), "it is not a mount point: see 'forebay fs mounts'")
+		err = dfs.Errorf(dfs.NotFound, op, string(m.Path),
+			"it is not a mount point that you may see: run 'forebay fs mounts' as the superuser")
 	case old.URI == m.URI:
 		err = dfs.Errorf(dfs.AlreadyExists, op, string(m.Path), "its under store is already %s", m.URI)
 	case nested != nil:

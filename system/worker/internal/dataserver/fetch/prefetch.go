@@ -140,7 +140,7 @@ func (f *Fetcher) writeBehind(ctx context.Context, ref *blockstore.Ref, offset, 
 
 func noSpaceError(file *proto.FileRef) error {
 	return dfs.Errorf(dfs.ResourceExhausted, "cache", file.UfsPath,
-		"this worker has no space for the file: free some files, configure a larger tier, "+
+		"this worker has no space for the file: unpin or free some files, configure a larger tier, "+
 			"or see 'forebay fs share ls'")
 }
 
