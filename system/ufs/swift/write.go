@@ -111,7 +111,11 @@ func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c 
 func (b *bucket) PutCopy(
 	ctx context.Context, source objectstore.Object, to string, body *objectstore.Body, c ufs.Condition,
 ) (string, error) {
-	return b.putObject(ctx, to, body, headersFor(*source.Properties), c)
+	headers := headersFor(*source.Properties)
+	if source.Dir {
+		headers[dfs.HeaderContentType] = directoryType
+	}
+	return b.putObject(ctx, to, body, headers, c)
 }
 
 // putObject writes an object with the given headers, to which it adds.
