@@ -95,6 +95,7 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 		if mine {
 			x.start(ctx, r, s, op, run)
 		}
+
 		if err := run.done.Wait(ctx); err != nil {
 			timeout := dfs.Errorf(dfs.KindOf(err), "wait for the under store", s.path(op), "%v", err)
 			if run.copying.Load() {
@@ -102,6 +103,7 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 			}
 			return errorResult(timeout)
 		}
+
 		if mine || !abandoned(run.res) {
 			return run.res
 		}
