@@ -198,6 +198,10 @@ func testReplacementIsNotReached(t *testing.T) {
 // TestWritesFailAfterRefusedFlush checks that a program learns before its close that its file can
 // no longer be stored, and that it can continue if that changes.
 func TestWritesFailAfterRefusedFlush(t *testing.T) {
+	testenv.Virtual(t, testWritesFailAfterRefusedFlush)
+}
+
+func testWritesFailAfterRefusedFlush(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	f := unmounted(t, c)
 	flushInBackground := func(n *inode.Node) {
