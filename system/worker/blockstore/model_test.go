@@ -444,19 +444,10 @@ func testConcurrentOperations(t *testing.T) {
 		s.Free(inode, 0)
 	}
 
-	for _, ti := range s.Tiers() {
-		for range 1000 { // Poll, because a block that is being moved is freed only when the move ends.
-			if ti.UsedBytes == 0 {
-				break
-			}
-			time.Sleep(5 * time.Millisecond)
-			for _, now := range s.Tiers() {
-				if now.Name == ti.Name {
-					ti = now
-				}
-			}
-		}
+	// A move keeps its block's space until it ends, and the rewrite of a header keeps the files.
+	time.Sleep(5 * time.Second)
 
+	for _, ti := range s.Tiers() {
 		if ti.UsedBytes != 0 || ti.Failed {
 			t.Errorf("after everything was freed: %v", ti)
 		}
