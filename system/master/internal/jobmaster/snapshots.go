@@ -137,7 +137,13 @@ func (v *Validator) checkNewSnapshot(
 	s := spec.Snapshot
 	s.Group = cmp.Or(s.Group, dir.Group)
 	s.Source.DataMount, s.Source.DataDir = uint64(dir.MountID), dir.UfsPath
-	if err := v.checkPermission(owner, namespace.PermRead, spec.Kind, dir.Path); err != nil {
+
+	request := v.RequestFor(owner)
+	n, err := v.Authorize(request, namespace.PermRead|namespace.PermSearch, spec.Kind, dir.Path)
+	if err != nil {
+		return err
+	}
+	if err := namespace.CheckMaySnapshot(request, n, dir.Path); err != nil {
 		return err
 	}
 

@@ -140,11 +140,27 @@ func (e *Evaluator) checkSnapshotCreator(r *Request, s *proto.DatasetSnapshot) e
 			"only the superuser may import a dataset snapshot, or give it another owner")
 	}
 
-	if _, err := directoryAt(e.view, r, dfs.Path(s.Directory), permRead|permExecute, opAddSnapshot); err != nil {
+	dir, err := directoryAt(e.view, r, dfs.Path(s.Directory), permRead|permExecute, opAddSnapshot)
+	if err != nil {
 		return err
 	}
-	_, err := directoryAt(e.view, r, dfs.Path(s.Repository), permWrite|permExecute, opAddSnapshot)
+	if err := CheckMaySnapshot(r, dir, dfs.Path(s.Directory)); err != nil {
+		return err
+	}
+
+	_, err = directoryAt(e.view, r, dfs.Path(s.Repository), permWrite|permExecute, opAddSnapshot)
 	return err
+}
+
+// CheckMaySnapshot returns PermissionDenied unless r owns the directory dir at p, or may write to
+// it. Reading is not enough, because a snapshot takes a name there, and keeps dir from being moved.
+func CheckMaySnapshot(r *Request, dir *inodestore.Inode, p dfs.Path) error {
+	if dir.Owner == r.Identity.User || checkAccess(r, dir, permWrite, opAddSnapshot, p) == nil {
+		return nil
+	}
+	return dfs.Errorf(dfs.PermissionDenied, opAddSnapshot, string(p), "user %q neither owns the directory nor may "+
+		"write to it: ask its owner %q for a snapshot, or copy the files to a directory of your own",
+		r.Identity.User, dir.Owner)
 }
 
 // checkSnapshotSource checks that the directories of s are still where its job has found them.

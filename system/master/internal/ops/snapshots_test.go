@@ -39,11 +39,18 @@ func withSnapshot(t *testing.T, body func(*snapshotFixture)) {
 	withFixture(t, func(base *fixture) {
 		f := &snapshotFixture{fixture: base, t: t}
 		f.ok(asRoot, &proto.MakeDirectory{Path: "/m/a/d", Mode: 0o755, Recursive: true})
+		f.chmodDirectory(0o777)
 		f.ok(asRoot, &proto.MakeDirectory{Path: "/m/repo", Mode: 0o777})
 		f.v1 = f.record("v1")
 		f.ok(asAnn, &proto.AddSnapshot{Snapshot: f.v1})
+		f.chmodDirectory(0o755)
 		body(f)
 	})
+}
+
+// chmodDirectory sets the mode of the snapshot's directory, which belongs to root.
+func (f *snapshotFixture) chmodDirectory(mode uint32) {
+	f.ok(asRoot, &proto.SetAttribute{Path: "/m/a/d", Mode: &mode})
 }
 
 func (f *snapshotFixture) record(name string) *proto.DatasetSnapshot {
@@ -182,6 +189,9 @@ func TestSnapshotLifetime(t *testing.T) {
 		}
 
 		f.ok(asAnn, &proto.AddSnapshot{Snapshot: f.v1})
+		f.fails(dfs.PermissionDenied, asAnn, &proto.AddSnapshot{Snapshot: f.record("v2")}) // She may only read.
+
+		f.chmodDirectory(0o777)
 		f.fails(dfs.PermissionDenied, asAnn,
 			add(func(s *proto.DatasetSnapshot) { s.Owner = "eve" }),
 			add(func(s *proto.DatasetSnapshot) { s.Source.Imported = true }),
@@ -255,6 +265,7 @@ func TestSnapshotGuards(t *testing.T) {
 // TestSnapshotBesideRealDirectory checks that a store's own .snapshot stays reachable.
 func TestSnapshotBesideRealDirectory(t *testing.T) {
 	withSnapshot(t, func(f *snapshotFixture) {
+		f.chmodDirectory(0o777)
 		const dir = "/m/a/d/.snapshot"
 		wantNames := func(who dfs.Identity, want string) {
 			for limit := range int32(4) {
@@ -336,7 +347,7 @@ func TestSnapshotPinRecords(t *testing.T) {
 		f.ok(asRoot, &proto.PinSnapshot{In: pin.In, Unpin: true})
 		f.fails(dfs.InvalidArgument, asRoot, pin)
 		f.Blocks.ReleaseSnapshotPins()
-		for _, table := range []inodestore.Table{inodestore.TableSnapshotPin, inodestore.TablePinnedTree} {
+		for _, table := range []inodestore.Table{inodestore.TableSharedPin, inodestore.TablePinnedTree} {
 			if id, err := f.State.NextListed(table, 0); id != 0 || err != nil {
 				t.Errorf("table %c still has %d: %v", table, id, err)
 			}

@@ -103,8 +103,9 @@ func (s commands) create() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "create DIR NAME", Short: "Create a dataset snapshot of a directory",
 		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(0),
-		Long: `Create DIR/.snapshot/NAME, and print the digest that identifies it. You must be able to read every file,
-and to write to the directory that gets the repository. The work is a job, which continues after Ctrl-C.
+		Long: `Create DIR/.snapshot/NAME, and print the digest that identifies it. You must own DIR or be able to write
+to it. You must also be able to read every file, and to write to the directory that gets the repository.
+The work is a job, which continues after Ctrl-C.
 
 No data is copied by default. In a bucket with versioning, the snapshot names object versions, and so
 survives overwrites and deletions. In other stores, reading a changed file fails. --copy-to prevents
@@ -114,7 +115,7 @@ Unpersisted files are persisted first. Creation is not atomic: each file is one 
 existed meanwhile, and a file that is added, removed or renamed meanwhile may be missing. Special
 files, new files that are still being written, and directories named .snapshot are left out.`,
 		Example: `  forebay snapshot create /data/imagenet v1
-  forebay snapshot create /public/laion v1 --manifest-to /home/ann
+  forebay snapshot create /read-only/laion v1 --manifest-to /manifests
   forebay snapshot create /nfs/corpus 2027-01 --copy-to /archive --mode 440 --group research`,
 	}
 
