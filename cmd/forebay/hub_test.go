@@ -13,7 +13,9 @@ import (
 
 // pushModel moves the branch main to files that begin with version.
 func pushModel(hub *hubfake.Hub, version string) string {
-	return hub.Push("main", map[string]string{"config": version + "-config", "weights/a.bin": version + "-weights"})
+	return hub.Push("main", map[string]string{
+		"config": version + "-config", "weights/a.bin": version + "-weights", "weights/same.bin": "unchanged",
+	})
 }
 
 func answerWith(status int) hubfake.Hook {
@@ -39,7 +41,7 @@ func TestMountHubRepository(t *testing.T) {
 	m.fails("ls .cache/forebay/*/mount.json")
 
 	hub.SetHook(nil)
-	m.ok(mount+"; cat mnt/config", "Commit: "+first, "old-config")
+	m.ok(mount+"; cat mnt/config mnt/weights/same.bin", "Commit: "+first, "old-config")
 	m.fails("touch mnt/new", "Read-only")
 
 	second := pushModel(hub, "new")
@@ -50,6 +52,13 @@ func TestMountHubRepository(t *testing.T) {
 	m.ok(mount+read, "new-confignew-weights")
 	if got := hub.TakeRequests(); got["resolve"]+got["signed"] > 0 {
 		t.Errorf("a remount sent %v", got)
+	}
+
+	// Going back and forth keeps the cached files of both commits.
+	m.ok(mount+" -O commit="+first+"; cat mnt/weights/same.bin"+read, "unchangedold-configold-weights")
+	m.ok(mount+"; cat mnt/weights/same.bin"+read, "unchangednew-confignew-weights")
+	if got := hub.TakeRequests(); got["resolve"]+got["signed"] > 0 {
+		t.Errorf("mounting cached commits sent %v", got)
 	}
 
 	hub.SetHook(answerWith(http.StatusUnauthorized))
@@ -91,6 +100,18 @@ func TestHubRepositoryInCluster(t *testing.T) {
 	m.start(up, "Forebay is up")
 	m.ok("forebay fs cat /m/config /m/weights/a.bin", "old-configold-weights")
 	m.fails("grep -r -e " + hubfake.Token + " -e " + hubfake.Signature + " cluster")
+
+	// Another commit shares the unchanged file, and its pin outlasts that of the first.
+	m.ok("forebay fs load /m; forebay fs mount /n hf://datasets/o/n -O server_auth=true; forebay fs cat /n/config")
+	hub.TakeRequests()
+	m.ok("forebay fs pin /m/weights/same.bin; forebay fs pin /n/weights/same.bin; forebay fs unpin /m/weights/same.bin")
+	m.ok("forebay fs free /m/weights/same.bin; forebay fs cat /n/weights/same.bin", "unchanged")
+	if got := hub.TakeRequests(); got["resolve"]+got["signed"] > 0 {
+		t.Errorf("reading an unchanged file of another commit sent %v", got)
+	}
+
+	m.ok("forebay fs cat /n/config /n/weights/a.bin /m/weights/a.bin", "new-confignew-weightsold-weights")
+	m.ok("forebay fs unmount /n")
 
 	// A store that can change must not inherit the sync interval of a commit.
 	m.ok("mkdir copy; forebay fs migrate /m $PWD/copy --read-only=false; forebay fs mounts | grep '^/m .*auto'")

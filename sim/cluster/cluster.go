@@ -423,7 +423,7 @@ func (c *Cluster) WorkerAddress(i int) string { return c.Workers[i].Name() + ":"
 // whether the path is the data file, which stores each byte at its file offset.
 func ParseBackingFile(name string) (f dfs.FileVersion, data, ok bool) {
 	var suffix string
-	if _, err := fmt.Sscanf(path.Base(name), "%16x-%8x.%s", &f.Inode, &f.Version, &suffix); err != nil ||
+	if _, err := fmt.Sscanf(path.Base(name), "%16x-%16x.%s", &f.Inode, &f.Version, &suffix); err != nil ||
 		(suffix != "data" && suffix != "meta") {
 		return dfs.FileVersion{}, false, false
 	}
@@ -518,9 +518,6 @@ func (c *Cluster) Recover() {
 	}
 }
 
-// Recovered reports whether Recover or Restore has been called.
-func (c *Cluster) Recovered() bool { return c.recoveries > 0 }
-
 // releaseHeldOrders releases all held orders once m is the leader, unless another master has.
 func (c *Cluster) releaseHeldOrders(n *world.Node, m *master.Master) {
 	ctx := context.Background()
@@ -549,5 +546,29 @@ func (c *Cluster) Restore(backup simjournal.Disk) {
 	for i := range c.Masters {
 		c.CrashMaster(i)
 		c.SwapMasterDirs(i, MasterDirs{journal: backup.Restored(identity)})
+	}
+}
+
+// RollBack restarts all masters on a backup without telling them, as when their disks are replaced
+// by older copies. It also restarts the workers, which forget how far the masters had got, and so
+// notice nothing.
+func (c *Cluster) RollBack(backup simjournal.Disk) {
+	for i := range c.Masters {
+		c.CrashMaster(i)
+		c.SwapMasterDirs(i, MasterDirs{journal: backup.Restored(c.Identity())})
+	}
+
+	for i, n := range c.Masters {
+		n.Restart()
+		c.StartMaster(i)
+	}
+
+	for i, n := range c.Workers {
+		n.Crash()
+		disk := n.SwapDisk(memfs.New())
+		_ = disk.Remove("worker/cluster.seen") // A worker that has never registered has none.
+		n.SwapDisk(disk)
+		n.Restart()
+		c.StartWorker(i)
 	}
 }

@@ -183,6 +183,14 @@ func TestSnapshotJobOfUser(t *testing.T) {
 		})
 	}
 
+	r.step("create as a reader", func(ctx context.Context) error {
+		_, err := admin.For(ann).SubmitJob(ctx, withCopies.Job(job.CreateSnapshot, "/data", "v1"))
+		if !strings.Contains(fmt.Sprint(err), "neither owns the directory") {
+			return fmt.Errorf("got %w", err)
+		}
+		return nil
+	})
+
 	chmod("/data", 0o777)
 	chmod("/data"+file, 0o600)
 	r.wantFailure(create(), dfs.PermissionDenied, file)
@@ -293,13 +301,6 @@ func TestSnapshotJobInForeignDirectory(t *testing.T) {
 
 		r.wantFailure(r.start(name, admin.SnapshotOptions{Repository: place.Join("planted")}), dfs.Conflict, "owner")
 		r.create(name, admin.SnapshotOptions{Copy: true, Repository: place})
-		r.step("check the cache key", func(ctx context.Context) error {
-			s, err := r.client.Stat(ctx, "/data/.snapshot/"+name+"/0000/f000000")
-			if err == nil && s.File().Inode < snapshot.FirstDerivedID {
-				return errors.New("a copy that another user could forge shares the cache with the live file")
-			}
-			return err
-		})
 	}
 }
 

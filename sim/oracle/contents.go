@@ -53,18 +53,22 @@ func (o Contents) CheckRead(client int, p dfs.Path, c Content, got []byte, offse
 // Versions checks that each write increments a file's version exactly once. An overwrite that is
 // applied twice leaves the same content, so only the version reveals it. The version must grow by
 // at least the number of acknowledged writes, and by at most the number of started writes.
+// Each leader starts far above the versions of earlier ones, so the count then begins again.
 type Versions struct{ Log *Log }
+
+// leaderVersionGap is less than the distance between the versions of two leaders.
+const leaderVersionGap = 50_000
 
 // WriteCount counts the writes to a file since its first observed version.
 type WriteCount struct {
-	First                 uint32 // the first observed version, or 0
-	Acknowledged, Started uint32 // These count the writes since First was observed.
+	First                 uint64 // the first observed version, or 0
+	Acknowledged, Started uint64 // These count the writes since First was observed.
 }
 
 // Check checks a version that was observed while no write was in progress. The first observation
 // sets the baseline.
-func (o Versions) Check(client int, p dfs.Path, c *WriteCount, version uint32) {
-	if c.First == 0 {
+func (o Versions) Check(client int, p dfs.Path, c *WriteCount, version uint64) {
+	if c.First == 0 || version > c.First+leaderVersionGap {
 		c.First = version
 		c.Acknowledged = 0
 		c.Started = 0

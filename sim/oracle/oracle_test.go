@@ -178,7 +178,7 @@ func TestVersions(t *testing.T) {
 	b, _ := newLog()
 	c := WriteCount{Started: 2, Acknowledged: 1}
 	for _, tt := range []struct {
-		version, acknowledged, begun uint32
+		version, acknowledged, begun uint64
 		right                        bool
 	}{{5, 0, 0, true}, {5, 0, 0, true}, {6, 0, 0, false}, {4, 0, 0, false}, {6, 1, 2, true}, {7, 1, 2, true},
 		{5, 1, 2, false}, {8, 1, 2, false}} {

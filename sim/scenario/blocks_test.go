@@ -40,7 +40,7 @@ func TestCheckBlocks(t *testing.T) {
 	})
 
 	bounded := map[dfs.FileVersion]bool{}
-	judged := func(there map[dfs.InodeID]uint32, want string) {
+	judged := func(there map[dfs.InodeID]uint64, want string) {
 		t.Helper()
 		r.Violations.Recorded, r.Violations.Count = nil, 0
 		ok(t, r.checker.CheckBlocks(t.Context(), there, bounded))
@@ -57,7 +57,7 @@ func TestCheckBlocks(t *testing.T) {
 	}
 
 	judged(nil, "")
-	judged(map[dfs.InodeID]uint32{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
+	judged(map[dfs.InodeID]uint64{}, fmt.Sprintf("workers hold blocks of %d deleted files", n))
 	for _, w := range r.Cluster.Workers {
 		w.Crash()
 	}

@@ -111,6 +111,9 @@ func Run(ctx context.Context, s *spec.Scenario, o Options) (*measure.Report, err
 		r.injector.Heal()
 		err = r.checker.Settle(ctx, r.meter.Report.Jobs)
 	}
+	if err == nil && s.Settle > 0 && s.Rollback {
+		err = r.checker.CheckRollback(ctx)
+	}
 
 	r.meter.Finish()
 	return r.meter.Report, err

@@ -115,6 +115,17 @@ func (s *Store) Put(path string, id content.ID, size int64) error {
 	return s.files.put("put", path, &node{id: id, size: size, mode: 0o644, modTime: s.clock()})
 }
 
+// Tamper gives a file other content without changing its length or fingerprint, as an edit of a
+// gateway's backing file does. It ignores a missing file.
+func (s *Store) Tamper(path string, id content.ID) {
+	if n := s.files.get(path); n != nil {
+		edited := *n
+		edited.id = id
+		edited.data = nil
+		s.files.set(path, &edited)
+	}
+}
+
 // Peek returns the entry at path, without latency or faults.
 func (s *Store) Peek(path string) (ufs.Entry, error) {
 	n, err := s.files.lookup("look at", path)

@@ -12,7 +12,7 @@ const RootID InodeID = 1
 // caches.
 type FileVersion struct {
 	Inode   InodeID
-	Version uint32
+	Version uint64
 }
 
 // String returns "inode.version".

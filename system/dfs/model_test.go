@@ -216,7 +216,7 @@ func TestBlocksCover(t *testing.T) {
 func TestIDStringsAreUnique(t *testing.T) {
 	seen := map[string]BlockID{}
 	for inode := range InodeID(12) {
-		for version := range uint32(12) {
+		for version := range uint64(12) {
 			for index := range uint32(12) {
 				b := BlockID{FileVersion{inode, version}, index}
 				if other, ok := seen[b.String()]; ok {

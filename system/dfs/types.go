@@ -106,7 +106,7 @@ type FileStatus struct {
 	Target    string // see Symlink and Special
 	Length    int64  // in bytes; 0 for a directory
 	BlockSize int64  // in bytes
-	Version   uint32
+	Version   uint64
 	Completed bool
 	Mode      uint32 // permission bits, 0o7777
 	Owner     string
@@ -145,14 +145,15 @@ type FileStatus struct {
 	// Snapshot is set for the root and the entries of a dataset snapshot. Their ID belongs to no
 	// inode, and differs for each path and snapshot.
 	Snapshot *SnapshotEntry `json:"-"`
+	// SharedKey is set if the content is cached under a key that other files may have too: for the
+	// files of a dataset snapshot, and of a store that names content by its hash.
+	SharedKey FileVersion `json:"-"`
 }
 
 // SnapshotEntry is the part of a FileStatus for an entry of a dataset snapshot.
 type SnapshotEntry struct {
 	ID   uint64 // of the snapshot
 	Root bool   // the entry is DIR/.snapshot/NAME itself
-	// Content is the cache key of a file. The live tree and other snapshots may share it.
-	Content FileVersion
 	// Fingerprint and ObjectVersion are those of the object at FileStatus.UfsPath, which may be a
 	// copy of the original.
 	Fingerprint, ObjectVersion string
@@ -160,12 +161,12 @@ type SnapshotEntry struct {
 
 // UncachedVersion is a version number that no file has. Job executors read a persisted file under
 // it to bypass the cache.
-const UncachedVersion = math.MaxUint32
+const UncachedVersion = math.MaxInt64
 
 // File returns the cache key of this version.
 func (s *FileStatus) File() FileVersion {
-	if s.Snapshot != nil && s.Type == TypeFile {
-		return s.Snapshot.Content
+	if s.SharedKey.Inode != 0 {
+		return s.SharedKey
 	}
 	return FileVersion{s.ID, s.Version}
 }
@@ -190,7 +191,7 @@ const CopiedXattr = "forebay.copied"
 // value stops matching when the source or the copy changes. It identifies the source's content by
 // its under-store fingerprint, which is the same in every cluster, or by inode and version if there
 // is no fingerprint.
-func CopyMark(source *FileStatus, version uint32) string {
+func CopyMark(source *FileStatus, version uint64) string {
 	content := source.Fingerprint
 	if source.Persist != Persisted || content == "" {
 		content = source.File().String()

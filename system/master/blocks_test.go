@@ -103,11 +103,11 @@ func (s *fakeWorker) await(r *rig, action proto.WorkerCommand_Action) *proto.Wor
 	return found
 }
 
-func cachedFile(inode uint64, version uint32, unpersisted bool, blocks ...uint32) []*proto.CachedFile {
+func cachedFile(inode uint64, version uint64, unpersisted bool, blocks ...uint32) []*proto.CachedFile {
 	return []*proto.CachedFile{{Inode: inode, Version: version, Blocks: blocks, Unpersisted: unpersisted}}
 }
 
-func opLocate(inode uint64, version, count uint32) *proto.Operation {
+func opLocate(inode uint64, version uint64, count uint32) *proto.Operation {
 	return &proto.Operation{
 		Kind: &proto.Operation_LocateBlocks{
 			LocateBlocks: &proto.LocateBlocks{Inode: inode, Version: version, Count: count},

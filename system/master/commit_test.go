@@ -93,7 +93,7 @@ func (r *rig) cutWorker() error {
 }
 
 // prepare prepares content for a path of the store mem://a, on a live worker.
-func (r *rig) prepare(inode uint64, version uint32, mount uint64, path, content string) *proto.PreparedWrite {
+func (r *rig) prepare(inode uint64, version uint64, mount uint64, path, content string) *proto.PreparedWrite {
 	r.t.Helper()
 	worker := "writer"
 	for _, w := range r.m.workers.List() {

@@ -27,9 +27,6 @@ func (m *Master) establishIdentity(ctx context.Context, e *namespace.Evaluator) 
 		return dfs.Errorf(dfs.Corrupted, "check cluster ID", m.cfg.ID, "the journal belongs to cluster %v, but the "+
 			"inode store to cluster %v: empty both directories, and start this master again", want.ID, have.ID)
 	case have.Known():
-		if err := e.Renumber(ctx); err != nil {
-			return err
-		}
 		// This precedes Identify, so that the next leader repeats it after a failure. It keeps its
 		// progress if ctx ends.
 		if err := restore.Hold(ctx, m.state, e, m.h.Now(), m.cfg.Superuser, m.journal.Status().Restored); err != nil {
@@ -79,25 +76,22 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 		return nil, rpc.ToStatus(m.notLeader(opAdmitWorker))
 	}
 
-	ours := m.state.Identity()
+	ours := m.state.Cluster()
 	theirs := rpc.ClusterFromProto(req.Cluster)
 	var refusal error
-	diverged := false
 	switch {
-	case rpc.CheckMaster(theirs, ours.Cluster) != nil:
-		refusal = foreignWorker(theirs, ours.Cluster)
-	case theirs == ours.Cluster && req.Seen != nil:
-		var err error
-		diverged, err = l.diverged(ctx, req.Seen)
+	case rpc.CheckMaster(theirs, ours) != nil:
+		refusal = foreignWorker(theirs, ours)
+	case theirs == ours && req.Seen != nil:
+		diverged, err := l.diverged(ctx, req.Seen)
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}
 
 		if diverged {
 			refusal = dfs.Errorf(dfs.Unavailable, opAdmitWorker, "", "the worker has seen changes of cluster %v that "+
-				"the masters do not have, so their directories were replaced by an older copy and IDs may be in use "+
-				"twice: put the newer directories back, or stop the worker, empty worker.dir and its tier "+
-				"directories, and start it again", ours.ID)
+				"the masters do not have, so their directories were replaced by an older copy: put the newer "+
+				"directories back, or accept the loss with 'forebay admin recover'", ours.ID)
 		}
 	}
 
@@ -106,13 +100,10 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 	}
 	if refusal != nil {
 		m.workers.RecordRefusal(req.Worker, dfs.DetailOf(refusal), m.h.Now())
-		return &proto.IdentifyResponse{Refusal: rpc.ErrorToProto(refusal), Diverged: diverged}, nil
+		return &proto.IdentifyResponse{Refusal: rpc.ErrorToProto(refusal)}, nil
 	}
 
-	return &proto.IdentifyResponse{
-		Cluster: rpc.ClusterToProto(ours.Cluster), FirstInode: uint64(ours.FirstInode), BaseVersion: ours.BaseVersion,
-		Position: m.historyPosition(),
-	}, nil
+	return &proto.IdentifyResponse{Cluster: rpc.ClusterToProto(ours), Position: m.historyPosition()}, nil
 }
 
 // diverged reports whether a worker has seen a point in the journal's history that the masters do

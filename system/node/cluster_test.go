@@ -235,7 +235,7 @@ func testSetModTimeKeepsVersion(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	version := func(want uint32) {
+	version := func(want uint64) {
 		t.Helper()
 		if err := cl.SetAttr(ctx, string(p), client.Attributes{ModTime: &when}); err != nil {
 			t.Fatal(err)

@@ -31,7 +31,6 @@ import (
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/drivers"
-	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/workertest"
 )
 
@@ -275,6 +274,42 @@ func testMasterRolledBack(t *testing.T) {
 	s.wantContent(s.client(), "/a", "newer")
 }
 
+// TestUnnoticedRollback checks that a worker that knows nothing of a rollback serves none of the
+// discarded contents under the IDs and versions that the master then allocates.
+func TestUnnoticedRollback(t *testing.T) { testenv.Virtual(t, testUnnoticedRollback) }
+
+func testUnnoticedRollback(t *testing.T) {
+	s := newSite(t, 1)
+	m := s.master(0)
+	w := s.worker(0)
+	s.awaitWorkers(m, 1)
+	s.must(os.WriteFile(s.path("under/changed"), []byte("zero"), 0o644))
+	s.wantContent(s.client(), "/changed", "zero")
+	s.stop(m)
+	s.stop(w)
+	s.copyDir("m1", "older")
+
+	for _, content := range []string{"once", "more"} {
+		s.must(os.RemoveAll(s.path("m1")))
+		s.copyDir("older", "m1")
+		s.must(os.Remove(s.path("w1/cluster.seen")))
+		m = s.master(0)
+		w = s.worker(0)
+		s.awaitWorkers(m, 1)
+
+		c := s.client()
+		for _, name := range []string{"/changed", "/new"} {
+			s.must(os.WriteFile(s.path("next"), []byte(content), 0o644))
+			s.must(os.Rename(s.path("next"), s.path("under"+name)))
+			_, err := c.Stat(s.Context(), name, client.WithSyncInterval(0))
+			s.must(err)
+			s.wantContent(c, dfs.Path(name), content)
+		}
+		s.stop(m)
+		s.stop(w)
+	}
+}
+
 // TestPositionSavedWithinTerm checks that a worker saves the masters' progress without a clean stop
 // or a new leader, so that it detects a rollback after a crash too.
 func TestPositionSavedWithinTerm(t *testing.T) { testenv.Virtual(t, testPositionSavedWithinTerm) }
@@ -390,8 +425,7 @@ func testInodeStoreOfAnotherCluster(t *testing.T) {
 }
 
 // TestRestoreTwice restores the same backup twice. It checks that the worker keeps the blocks of
-// files in the backup, and drops those written after the first restore. That matters because two
-// restores within a minute reuse the same file version numbers.
+// files in the backup, and that the restores do not give one version number to two contents.
 func TestRestoreTwice(t *testing.T) { testenv.Virtual(t, testRestoreTwice) }
 
 func testRestoreTwice(t *testing.T) {
@@ -421,7 +455,7 @@ func testRestoreTwice(t *testing.T) {
 	firstRecord, err := os.ReadFile(s.path("w1/cluster.id"))
 	s.must(err)
 
-	var discarded []*dfs.FileStatus
+	var versions []dfs.FileVersion
 	for _, content := range []string{"once", "more"} {
 		before := m.master.Cluster()
 		s.stop(m)
@@ -434,21 +468,16 @@ func testRestoreTwice(t *testing.T) {
 			t.Fatalf("cluster %v after %v", now, before)
 		}
 
-		held, _, _ := w.worker.Store().ListBlocks(blockstore.Cursor{}, 100)
-		for _, h := range held {
-			for _, old := range discarded {
-				if h.File.Inode == old.ID && h.File.Version == old.Version && old.Version > m.baseVersion(s) {
-					t.Errorf("the worker still holds %v, which can be allocated again", h.File)
-				}
-			}
-		}
-
 		s.wantContent(c, "/kept", "kept")
 		s.write(c, "/f", content)
 		s.wantContent(c, "/f", content)
 		status, err := c.Stat(s.Context(), "/f")
 		s.must(err)
-		discarded = append(discarded, status)
+		versions = append(versions, status.File())
+	}
+
+	if versions[0] == versions[1] {
+		t.Errorf("both restores have allocated %v", versions[0])
 	}
 
 	// Replacing the worker's cluster.id file with an older copy must not make the worker drop
@@ -460,14 +489,6 @@ func testRestoreTwice(t *testing.T) {
 		t.Fatalf("the worker belongs to %v, want %v", got, want)
 	}
 	s.wantContent(c, "/f", "more")
-}
-
-// baseVersion returns the lower bound of the file version numbers that m has allocated since its
-// last restore.
-func (m *Master) baseVersion(s site) uint32 {
-	answer, err := m.master.Identify(s.Context(), &proto.IdentifyRequest{})
-	s.must(err)
-	return answer.BaseVersion
 }
 
 // TestRecoverMaster checks that data that only a worker holds survives the loss of two masters of

@@ -70,7 +70,7 @@ func testConcurrentOverwrites(t *testing.T) {
 
 	for range 3 {
 		all.Go(func() {
-			for newest := uint32(0); ctx.Err() == nil; {
+			for newest := uint64(0); ctx.Err() == nil; {
 				f, err := c.Open(t.Context(), string(path))
 				if err != nil {
 					t.Errorf("open: %v", err)

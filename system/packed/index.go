@@ -16,9 +16,9 @@ import (
 //	0       'E'
 //	1       flags
 //	2       offset of the record
-//	6       the first 16 bytes of the record
-//	22      1 + offset of an origin in the index, or 0 to keep the origin of the earlier entry
-//	26      checksum
+//	6       the first 20 bytes of the record
+//	26      1 + offset of an origin in the index, or 0 to keep the origin of the earlier entry
+//	30      checksum
 //
 // An origin is shared by the entries of one directory:
 //
@@ -32,7 +32,7 @@ import (
 // item, continued from the segment's random salt, so that a path cannot pose as an item.
 const (
 	// EntryBytes is the size of an encoded Entry.
-	EntryBytes = 30
+	EntryBytes = 34
 	// MaxDirBytes limits Origin.Dir.
 	MaxDirBytes = 512
 
@@ -118,7 +118,7 @@ func DecodeIndex(b []byte, salt uint32) Index {
 			index.apply(Entry{
 				Record: decodeIdentity(item[6:], int64(binary.LittleEndian.Uint32(item[2:]))),
 				Flags:  Flags(item[1]),
-				Origin: OriginRef(binary.LittleEndian.Uint32(item[22:])),
+				Origin: OriginRef(binary.LittleEndian.Uint32(item[26:])),
 			})
 		}
 		at += max(len(item), 1)

@@ -21,10 +21,10 @@ import (
 //	offset  content
 //	0       inode
 //	8       version
-//	12      length of the file
-//	16      CRC32C of each chunk, and then the data
+//	16      length of the file
+//	20      CRC32C of each chunk, and then the data
 const (
-	identityBytes = 16
+	identityBytes = 20
 	chunkBytes    = 64 << 10
 
 	// MaxFileBytes is the length of the longest file that a record can hold.
@@ -62,15 +62,15 @@ func (r Record) buffer() *[]byte {
 
 func (r Record) appendIdentity(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(r.File.Inode))
-	b = binary.LittleEndian.AppendUint32(b, r.File.Version)
+	b = binary.LittleEndian.AppendUint64(b, r.File.Version)
 	return binary.LittleEndian.AppendUint32(b, uint32(r.Length))
 }
 
 func decodeIdentity(b []byte, offset int64) Record {
 	file := dfs.FileVersion{
-		Inode: dfs.InodeID(binary.LittleEndian.Uint64(b)), Version: binary.LittleEndian.Uint32(b[8:]),
+		Inode: dfs.InodeID(binary.LittleEndian.Uint64(b)), Version: binary.LittleEndian.Uint64(b[8:]),
 	}
-	return Record{File: file, Offset: offset, Length: int64(binary.LittleEndian.Uint32(b[12:]))}
+	return Record{File: file, Offset: offset, Length: int64(binary.LittleEndian.Uint32(b[16:]))}
 }
 
 func (r Record) valid() bool {

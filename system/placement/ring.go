@@ -6,6 +6,7 @@ package placement
 import (
 	"hash/fnv"
 	"math"
+	"math/bits"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -164,7 +165,7 @@ func mix(x uint64) uint64 {
 // blockSeed hashes a block ID.
 func blockSeed(b dfs.BlockID) uint64 {
 	const golden = 0x9e3779b97f4a7c15
-	return mix(mix(uint64(b.File.Inode)+golden) ^ (uint64(b.File.Version)<<32 | uint64(b.Index)) + golden)
+	return mix(mix(uint64(b.File.Inode)+golden) ^ (bits.RotateLeft64(b.File.Version, 32) ^ uint64(b.Index)) + golden)
 }
 
 // workerSeed hashes a worker's ID.

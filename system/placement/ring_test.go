@@ -197,7 +197,7 @@ func TestBlocksSpread(t *testing.T) {
 		"index": func(i int) dfs.BlockID {
 			return dfs.BlockID{File: dfs.FileVersion{Inode: 7, Version: 1}, Index: uint32(i)}
 		},
-		"version": func(i int) dfs.BlockID { return dfs.BlockID{File: dfs.FileVersion{Inode: 7, Version: uint32(i)}} },
+		"version": func(i int) dfs.BlockID { return dfs.BlockID{File: dfs.FileVersion{Inode: 7, Version: uint64(i)}} },
 		"inode": func(i int) dfs.BlockID {
 			return dfs.BlockID{File: dfs.FileVersion{Inode: dfs.InodeID(i), Version: 1}}
 		},

@@ -473,15 +473,9 @@ func (x *IdentifyRequest) GetSeen() *HistoryPosition {
 
 type IdentifyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// If set, the reason why the worker may not register. Only diverged is also set in that case.
-	Refusal *Error `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
-	// The worker was refused because the masters' history does not include IdentifyRequest.seen.
-	Diverged bool     `protobuf:"varint,2,opt,name=diverged,proto3" json:"diverged,omitempty"`
-	Cluster  *Cluster `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	// Since it was created or last restored, the cluster has allocated inode IDs from first_inode on,
-	// and file versions above base_version.
-	FirstInode    uint64           `protobuf:"varint,4,opt,name=first_inode,json=firstInode,proto3" json:"first_inode,omitempty"`
-	BaseVersion   uint32           `protobuf:"varint,5,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	// If set, the reason why the worker may not register. The other fields are then absent.
+	Refusal       *Error           `protobuf:"bytes,1,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Cluster       *Cluster         `protobuf:"bytes,3,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	Position      *HistoryPosition `protobuf:"bytes,6,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -524,32 +518,11 @@ func (x *IdentifyResponse) GetRefusal() *Error {
 	return nil
 }
 
-func (x *IdentifyResponse) GetDiverged() bool {
-	if x != nil {
-		return x.Diverged
-	}
-	return false
-}
-
 func (x *IdentifyResponse) GetCluster() *Cluster {
 	if x != nil {
 		return x.Cluster
 	}
 	return nil
-}
-
-func (x *IdentifyResponse) GetFirstInode() uint64 {
-	if x != nil {
-		return x.FirstInode
-	}
-	return 0
-}
-
-func (x *IdentifyResponse) GetBaseVersion() uint32 {
-	if x != nil {
-		return x.BaseVersion
-	}
-	return 0
 }
 
 func (x *IdentifyResponse) GetPosition() *HistoryPosition {
@@ -635,7 +608,7 @@ func (x *ReportFilter) GetDerived() *ReportFilter {
 type CachedFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Blocks        []uint32               `protobuf:"varint,3,rep,packed,name=blocks,proto3" json:"blocks,omitempty"`    // indexes of complete blocks
 	Unpersisted   bool                   `protobuf:"varint,4,opt,name=unpersisted,proto3" json:"unpersisted,omitempty"` // not evictable because the under store does not have it
 	Pinned        bool                   `protobuf:"varint,5,opt,name=pinned,proto3" json:"pinned,omitempty"`           // not evictable because the file is pinned
@@ -680,7 +653,7 @@ func (x *CachedFile) GetInode() uint64 {
 	return 0
 }
 
-func (x *CachedFile) GetVersion() uint32 {
+func (x *CachedFile) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -1341,11 +1314,11 @@ type WorkerCommand struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Action  WorkerCommand_Action   `protobuf:"varint,1,opt,name=action,proto3,enum=forebay.v1.WorkerCommand_Action" json:"action,omitempty"`
 	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// A broadcast applies its action to further files. Each inode ID is given as the difference from
 	// the previous one. The two lists have the same length.
 	MoreInodes   []int64  `protobuf:"zigzag64,13,rep,packed,name=more_inodes,json=moreInodes,proto3" json:"more_inodes,omitempty"`
-	MoreVersions []uint32 `protobuf:"varint,14,rep,packed,name=more_versions,json=moreVersions,proto3" json:"more_versions,omitempty"`
+	MoreVersions []uint64 `protobuf:"varint,14,rep,packed,name=more_versions,json=moreVersions,proto3" json:"more_versions,omitempty"`
 	// For PERSIST.
 	MountId    uint64 `protobuf:"varint,4,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath    string `protobuf:"bytes,5,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
@@ -1402,7 +1375,7 @@ func (x *WorkerCommand) GetInode() uint64 {
 	return 0
 }
 
-func (x *WorkerCommand) GetVersion() uint32 {
+func (x *WorkerCommand) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -1416,7 +1389,7 @@ func (x *WorkerCommand) GetMoreInodes() []int64 {
 	return nil
 }
 
-func (x *WorkerCommand) GetMoreVersions() []uint32 {
+func (x *WorkerCommand) GetMoreVersions() []uint64 {
 	if x != nil {
 		return x.MoreVersions
 	}
@@ -1468,7 +1441,7 @@ func (x *WorkerCommand) GetBlocks() []uint32 {
 type PersistResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	MountId       uint64                 `protobuf:"varint,3,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
 	UfsPath       string                 `protobuf:"bytes,4,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
 	Error         *Error                 `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
@@ -1516,7 +1489,7 @@ func (x *PersistResult) GetInode() uint64 {
 	return 0
 }
 
-func (x *PersistResult) GetVersion() uint32 {
+func (x *PersistResult) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -1873,14 +1846,10 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\x0fIdentifyRequest\x12.\n" +
 	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12-\n" +
 	"\acluster\x18\x02 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12/\n" +
-	"\x04seen\x18\x03 \x01(\v2\x1b.forebay.v1.HistoryPositionR\x04seen\"\x87\x02\n" +
+	"\x04seen\x18\x03 \x01(\v2\x1b.forebay.v1.HistoryPositionR\x04seen\"\xa7\x01\n" +
 	"\x10IdentifyResponse\x12+\n" +
-	"\arefusal\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\arefusal\x12\x1a\n" +
-	"\bdiverged\x18\x02 \x01(\bR\bdiverged\x12-\n" +
-	"\acluster\x18\x03 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12\x1f\n" +
-	"\vfirst_inode\x18\x04 \x01(\x04R\n" +
-	"firstInode\x12!\n" +
-	"\fbase_version\x18\x05 \x01(\rR\vbaseVersion\x127\n" +
+	"\arefusal\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\arefusal\x12-\n" +
+	"\acluster\x18\x03 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x127\n" +
 	"\bposition\x18\x06 \x01(\v2\x1b.forebay.v1.HistoryPositionR\bposition\"\x8c\x01\n" +
 	"\fReportFilter\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
@@ -1890,7 +1859,7 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\n" +
 	"CachedFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12 \n" +
 	"\vunpersisted\x18\x04 \x01(\bR\vunpersisted\x12\x16\n" +
 	"\x06pinned\x18\x05 \x01(\bR\x06pinned\"\xb5\x01\n" +
@@ -1975,10 +1944,10 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\rWorkerCommand\x128\n" +
 	"\x06action\x18\x01 \x01(\x0e2 .forebay.v1.WorkerCommand.ActionR\x06action\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\x12\x1f\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x1f\n" +
 	"\vmore_inodes\x18\r \x03(\x12R\n" +
 	"moreInodes\x12#\n" +
-	"\rmore_versions\x18\x0e \x03(\rR\fmoreVersions\x12\x19\n" +
+	"\rmore_versions\x18\x0e \x03(\x04R\fmoreVersions\x12\x19\n" +
 	"\bmount_id\x18\x04 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x05 \x01(\tR\aufsPath\x12\x16\n" +
 	"\x06length\x18\x06 \x01(\x03R\x06length\x12\x1d\n" +
@@ -2001,7 +1970,7 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\x06REPORT\x10\b\"\x8d\x02\n" +
 	"\rPersistResult\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\x12\x19\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x19\n" +
 	"\bmount_id\x18\x03 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x04 \x01(\tR\aufsPath\x12'\n" +
 	"\x05error\x18\x05 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x125\n" +

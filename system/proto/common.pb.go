@@ -562,7 +562,7 @@ type FileStatus struct {
 	Type               FileType               `protobuf:"varint,3,opt,name=type,proto3,enum=forebay.v1.FileType" json:"type,omitempty"`
 	Length             int64                  `protobuf:"varint,4,opt,name=length,proto3" json:"length,omitempty"`
 	BlockSize          int64                  `protobuf:"varint,5,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
-	Version            uint32                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
+	Version            uint64                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
 	Completed          bool                   `protobuf:"varint,7,opt,name=completed,proto3" json:"completed,omitempty"`
 	Mode               uint32                 `protobuf:"varint,8,opt,name=mode,proto3" json:"mode,omitempty"`
 	Owner              string                 `protobuf:"bytes,9,opt,name=owner,proto3" json:"owner,omitempty"`
@@ -593,8 +593,12 @@ type FileStatus struct {
 	Snapshot       *SnapshotEntry `protobuf:"bytes,43,opt,name=snapshot,proto3" json:"snapshot,omitempty"`                                      // set for the root and the entries of a dataset snapshot
 	PinnedByPolicy bool           `protobuf:"varint,44,opt,name=pinned_by_policy,json=pinnedByPolicy,proto3" json:"pinned_by_policy,omitempty"` // pinned is set only because a policy asks for it
 	PolicyReplicas int32          `protobuf:"varint,45,opt,name=policy_replicas,json=policyReplicas,proto3" json:"policy_replicas,omitempty"`   // the part of replication_min that a policy has added
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// If not 0, the cache key of the file's content, in place of id and version. Other files may
+	// have the same one.
+	SharedInode   uint64 `protobuf:"varint,46,opt,name=shared_inode,json=sharedInode,proto3" json:"shared_inode,omitempty"`
+	SharedVersion uint64 `protobuf:"varint,47,opt,name=shared_version,json=sharedVersion,proto3" json:"shared_version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *FileStatus) Reset() {
@@ -662,7 +666,7 @@ func (x *FileStatus) GetBlockSize() int64 {
 	return 0
 }
 
-func (x *FileStatus) GetVersion() uint32 {
+func (x *FileStatus) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -865,13 +869,25 @@ func (x *FileStatus) GetPolicyReplicas() int32 {
 	return 0
 }
 
+func (x *FileStatus) GetSharedInode() uint64 {
+	if x != nil {
+		return x.SharedInode
+	}
+	return 0
+}
+
+func (x *FileStatus) GetSharedVersion() uint64 {
+	if x != nil {
+		return x.SharedVersion
+	}
+	return 0
+}
+
 // SnapshotEntry is a dfs.SnapshotEntry.
 type SnapshotEntry struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
 	Root          bool                   `protobuf:"varint,2,opt,name=root,proto3" json:"root,omitempty"`
-	Inode         uint64                 `protobuf:"varint,3,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	Fingerprint   string                 `protobuf:"bytes,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	ObjectVersion string                 `protobuf:"bytes,6,opt,name=object_version,json=objectVersion,proto3" json:"object_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -920,20 +936,6 @@ func (x *SnapshotEntry) GetRoot() bool {
 		return x.Root
 	}
 	return false
-}
-
-func (x *SnapshotEntry) GetInode() uint64 {
-	if x != nil {
-		return x.Inode
-	}
-	return 0
-}
-
-func (x *SnapshotEntry) GetVersion() uint32 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
 }
 
 func (x *SnapshotEntry) GetFingerprint() string {
@@ -1912,7 +1914,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xa5\t\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xef\t\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1921,7 +1923,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x06length\x18\x04 \x01(\x03R\x06length\x12\x1d\n" +
 	"\n" +
 	"block_size\x18\x05 \x01(\x03R\tblockSize\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\rR\aversion\x12\x1c\n" +
+	"\aversion\x18\x06 \x01(\x04R\aversion\x12\x1c\n" +
 	"\tcompleted\x18\a \x01(\bR\tcompleted\x12\x12\n" +
 	"\x04mode\x18\b \x01(\rR\x04mode\x12\x14\n" +
 	"\x05owner\x18\t \x01(\tR\x05owner\x12\x14\n" +
@@ -1955,16 +1957,16 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x05token\x18  \x01(\fR\x05token\x125\n" +
 	"\bsnapshot\x18+ \x01(\v2\x19.forebay.v1.SnapshotEntryR\bsnapshot\x12(\n" +
 	"\x10pinned_by_policy\x18, \x01(\bR\x0epinnedByPolicy\x12'\n" +
-	"\x0fpolicy_replicas\x18- \x01(\x05R\x0epolicyReplicas\x1a8\n" +
+	"\x0fpolicy_replicas\x18- \x01(\x05R\x0epolicyReplicas\x12!\n" +
+	"\fshared_inode\x18. \x01(\x04R\vsharedInode\x12%\n" +
+	"\x0eshared_version\x18/ \x01(\x04R\rsharedVersion\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"\xac\x01\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\"|\n" +
 	"\rSnapshotEntry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
-	"\x04root\x18\x02 \x01(\bR\x04root\x12\x14\n" +
-	"\x05inode\x18\x03 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x04 \x01(\rR\aversion\x12 \n" +
+	"\x04root\x18\x02 \x01(\bR\x04root\x12 \n" +
 	"\vfingerprint\x18\x05 \x01(\tR\vfingerprint\x12%\n" +
 	"\x0eobject_version\x18\x06 \x01(\tR\robjectVersion\"Y\n" +
 	"\n" +

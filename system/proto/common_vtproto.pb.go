@@ -238,6 +238,20 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.SharedVersion != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SharedVersion))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xf8
+	}
+	if m.SharedInode != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SharedInode))
+		i--
+		dAtA[i] = 0x2
+		i--
+		dAtA[i] = 0xf0
+	}
 	if m.PolicyReplicas != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.PolicyReplicas))
 		i--
@@ -559,16 +573,6 @@ func (m *SnapshotEntry) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Fingerprint)))
 		i--
 		dAtA[i] = 0x2a
-	}
-	if m.Version != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Version))
-		i--
-		dAtA[i] = 0x20
-	}
-	if m.Inode != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Inode))
-		i--
-		dAtA[i] = 0x18
 	}
 	if m.Root {
 		i--
@@ -1627,6 +1631,12 @@ func (m *FileStatus) SizeVT() (n int) {
 	if m.PolicyReplicas != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.PolicyReplicas))
 	}
+	if m.SharedInode != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.SharedInode))
+	}
+	if m.SharedVersion != 0 {
+		n += 2 + protohelpers.SizeOfVarint(uint64(m.SharedVersion))
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -1642,12 +1652,6 @@ func (m *SnapshotEntry) SizeVT() (n int) {
 	}
 	if m.Root {
 		n += 2
-	}
-	if m.Inode != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Inode))
-	}
-	if m.Version != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.Version))
 	}
 	l = len(m.Fingerprint)
 	if l > 0 {
@@ -2677,7 +2681,7 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 				}
 				b := dAtA[iNdEx]
 				iNdEx++
-				m.Version |= uint32(b&0x7F) << shift
+				m.Version |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}
@@ -3475,6 +3479,44 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 46:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SharedInode", wireType)
+			}
+			m.SharedInode = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SharedInode |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 47:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field SharedVersion", wireType)
+			}
+			m.SharedVersion = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.SharedVersion |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -3556,44 +3598,6 @@ func (m *SnapshotEntry) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Root = bool(v != 0)
-		case 3:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Inode", wireType)
-			}
-			m.Inode = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Inode |= uint64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 4:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Version", wireType)
-			}
-			m.Version = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.Version |= uint32(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 5:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Fingerprint", wireType)

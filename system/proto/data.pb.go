@@ -406,7 +406,7 @@ type TracedRead struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	TimeNs        int64                  `protobuf:"varint,1,opt,name=time_ns,json=timeNs,proto3" json:"time_ns,omitempty"` // from the start of the call to the end of the read
 	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	Offset        int64                  `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,5,opt,name=length,proto3" json:"length,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -457,7 +457,7 @@ func (x *TracedRead) GetInode() uint64 {
 	return 0
 }
 
-func (x *TracedRead) GetVersion() uint32 {
+func (x *TracedRead) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -579,7 +579,7 @@ func (x *ProbeResponse) GetProblems() []string {
 type FileRef struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version     uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version     uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
 	BlockSize   int64                  `protobuf:"varint,4,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
 	MountId     uint64                 `protobuf:"varint,5,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
@@ -633,7 +633,7 @@ func (x *FileRef) GetInode() uint64 {
 	return 0
 }
 
-func (x *FileRef) GetVersion() uint32 {
+func (x *FileRef) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -3686,7 +3686,7 @@ func (x *UnderStoreEntry) GetSymlink() []byte {
 type FindBlocksRequest_File struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	First         uint32                 `protobuf:"varint,3,opt,name=first,proto3" json:"first,omitempty"` // the range of block indexes
 	Count         uint32                 `protobuf:"varint,4,opt,name=count,proto3" json:"count,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3730,7 +3730,7 @@ func (x *FindBlocksRequest_File) GetInode() uint64 {
 	return 0
 }
 
-func (x *FindBlocksRequest_File) GetVersion() uint32 {
+func (x *FindBlocksRequest_File) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -3806,7 +3806,7 @@ func (x *FindBlocksResponse_File) GetBlocks() []uint32 {
 type FreeFilesRequest_File struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3848,7 +3848,7 @@ func (x *FreeFilesRequest_File) GetInode() uint64 {
 	return 0
 }
 
-func (x *FreeFilesRequest_File) GetVersion() uint32 {
+func (x *FreeFilesRequest_File) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -3883,7 +3883,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"TracedRead\x12\x17\n" +
 	"\atime_ns\x18\x01 \x01(\x03R\x06timeNs\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\x12\x16\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x05 \x01(\x03R\x06length\"\x0e\n" +
 	"\fProbeRequest\"r\n" +
@@ -3893,7 +3893,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\bproblems\x18\x03 \x03(\tR\bproblems\"\xc9\x02\n" +
 	"\aFileRef\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x1d\n" +
 	"\n" +
 	"block_size\x18\x04 \x01(\x03R\tblockSize\x12\x19\n" +
@@ -4029,7 +4029,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x05files\x18\x01 \x03(\v2\".forebay.v1.FindBlocksRequest.FileR\x05files\x1ab\n" +
 	"\x04File\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\x12\x14\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05first\x18\x03 \x01(\rR\x05first\x12\x14\n" +
 	"\x05count\x18\x04 \x01(\rR\x05count\"\x8b\x01\n" +
 	"\x12FindBlocksResponse\x129\n" +
@@ -4041,7 +4041,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x05files\x18\x01 \x03(\v2!.forebay.v1.FreeFilesRequest.FileR\x05files\x1a6\n" +
 	"\x04File\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\"\x13\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\x13\n" +
 	"\x11FreeFilesResponse\"e\n" +
 	"\fCheckRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x18\n" +

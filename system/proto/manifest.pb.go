@@ -88,7 +88,7 @@ type ManifestEntry struct {
 	// How the cluster that wrote the manifest caches the content, or zeros. An imported snapshot
 	// ignores these fields.
 	Inode         uint64 `protobuf:"varint,12,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32 `protobuf:"varint,13,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64 `protobuf:"varint,13,opt,name=version,proto3" json:"version,omitempty"`
 	BlockSize     int64  `protobuf:"varint,14,opt,name=block_size,json=blockSize,proto3" json:"block_size,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -201,7 +201,7 @@ func (x *ManifestEntry) GetInode() uint64 {
 	return 0
 }
 
-func (x *ManifestEntry) GetVersion() uint32 {
+func (x *ManifestEntry) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -665,7 +665,7 @@ const file_forebay_v1_manifest_proto_rawDesc = "" +
 	" \x01(\fR\x04copy\x12)\n" +
 	"\x10copy_fingerprint\x18\v \x01(\tR\x0fcopyFingerprint\x12\x14\n" +
 	"\x05inode\x18\f \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\r \x01(\rR\aversion\x12\x1d\n" +
+	"\aversion\x18\r \x01(\x04R\aversion\x12\x1d\n" +
 	"\n" +
 	"block_size\x18\x0e \x01(\x03R\tblockSize\"9\n" +
 	"\rManifestXattr\x12\x12\n" +

@@ -2694,7 +2694,7 @@ func (x *RouteRead) GetCount() uint32 {
 type RouteWrite struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
 	Block         uint32                 `protobuf:"varint,4,opt,name=block,proto3" json:"block,omitempty"`
 	Edit          bool                   `protobuf:"varint,5,opt,name=edit,proto3" json:"edit,omitempty"` // the write is conditional, and keeps the properties of the file's object
@@ -2739,7 +2739,7 @@ func (x *RouteWrite) GetInode() uint64 {
 	return 0
 }
 
-func (x *RouteWrite) GetVersion() uint32 {
+func (x *RouteWrite) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -4144,7 +4144,7 @@ type LocateBlocks struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	First         uint32                 `protobuf:"varint,4,opt,name=first,proto3" json:"first,omitempty"`
 	Count         uint32                 `protobuf:"varint,5,opt,name=count,proto3" json:"count,omitempty"`
 	AnyHolder     bool                   `protobuf:"varint,6,opt,name=any_holder,json=anyHolder,proto3" json:"any_holder,omitempty"` // one worker for each block suffices, so do not wait for the others
@@ -4197,7 +4197,7 @@ func (x *LocateBlocks) GetInode() uint64 {
 	return 0
 }
 
-func (x *LocateBlocks) GetVersion() uint32 {
+func (x *LocateBlocks) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -4625,7 +4625,7 @@ type CreateFile struct {
 	// Create a complete, empty file. It is persisted asynchronously unless write_type is MUST_CACHE.
 	Empty      bool   `protobuf:"varint,14,opt,name=empty,proto3" json:"empty,omitempty"`
 	IfInode    uint64 `protobuf:"varint,15,opt,name=if_inode,json=ifInode,proto3" json:"if_inode,omitempty"`          // if not 0, fail with STALE unless path is this file
-	IfVersion  uint32 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
+	IfVersion  uint64 `protobuf:"varint,16,opt,name=if_version,json=ifVersion,proto3" json:"if_version,omitempty"`    // if not 0, fail with STALE unless this is the file's current version
 	NoTakeover bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
 	// Show nothing until CompleteFile, which checks path and the conditions again, and may return
 	// another inode and version. Any number of such writes can be open for a path.
@@ -4756,7 +4756,7 @@ func (x *CreateFile) GetIfInode() uint64 {
 	return 0
 }
 
-func (x *CreateFile) GetIfVersion() uint32 {
+func (x *CreateFile) GetIfVersion() uint64 {
 	if x != nil {
 		return x.IfVersion
 	}
@@ -4788,7 +4788,7 @@ func (x *CreateFile) GetImplicitParents() bool {
 type CompleteFile struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Inode       uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version     uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version     uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	Length      int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
 	Prepared    *PreparedWrite         `protobuf:"bytes,4,opt,name=prepared,proto3" json:"prepared,omitempty"` // for the write-through types
 	Blocks      []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
@@ -4848,7 +4848,7 @@ func (x *CompleteFile) GetInode() uint64 {
 	return 0
 }
 
-func (x *CompleteFile) GetVersion() uint32 {
+func (x *CompleteFile) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -4935,7 +4935,7 @@ func (x *CompleteFile) GetXattrs() map[string][]byte {
 type AbandonFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4977,7 +4977,7 @@ func (x *AbandonFile) GetInode() uint64 {
 	return 0
 }
 
-func (x *AbandonFile) GetVersion() uint32 {
+func (x *AbandonFile) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -5066,7 +5066,7 @@ type Rename struct {
 	Target         string                 `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
 	NoReplace      bool                   `protobuf:"varint,3,opt,name=no_replace,json=noReplace,proto3" json:"no_replace,omitempty"`
 	Inode          uint64                 `protobuf:"varint,4,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, fail with STALE unless the target is this inode and version
-	Version        uint32                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
+	Version        uint64                 `protobuf:"varint,5,opt,name=version,proto3" json:"version,omitempty"`
 	IfSourceParent uint64                 `protobuf:"varint,6,opt,name=if_source_parent,json=ifSourceParent,proto3" json:"if_source_parent,omitempty"` // if not 0, fail with STALE unless source is in this directory
 	IfTargetParent uint64                 `protobuf:"varint,7,opt,name=if_target_parent,json=ifTargetParent,proto3" json:"if_target_parent,omitempty"` // likewise for target
 	unknownFields  protoimpl.UnknownFields
@@ -5131,7 +5131,7 @@ func (x *Rename) GetInode() uint64 {
 	return 0
 }
 
-func (x *Rename) GetVersion() uint32 {
+func (x *Rename) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -5160,7 +5160,7 @@ type Remove struct {
 	Directory bool                   `protobuf:"varint,4,opt,name=directory,proto3" json:"directory,omitempty"`                  // fail on a file, as rmdir(2) does
 	File      bool                   `protobuf:"varint,5,opt,name=file,proto3" json:"file,omitempty"`                            // fail on a directory, as unlink(2) does
 	Inode     uint64                 `protobuf:"varint,6,opt,name=inode,proto3" json:"inode,omitempty"`                          // if not 0, fail with STALE unless path is this inode and version
-	Version   uint32                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
+	Version   uint64                 `protobuf:"varint,7,opt,name=version,proto3" json:"version,omitempty"`
 	// With recursive, also remove what other programs added since the last listing. With cache_only,
 	// also discard unpersisted data.
 	Force bool `protobuf:"varint,8,opt,name=force,proto3" json:"force,omitempty"`
@@ -5246,7 +5246,7 @@ func (x *Remove) GetInode() uint64 {
 	return 0
 }
 
-func (x *Remove) GetVersion() uint32 {
+func (x *Remove) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -5507,7 +5507,7 @@ type LoadProperties struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Path    string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Inode   uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version uint32                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	Version uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
 	// Ask the under store in any case, and fail if it does not answer. Only update properties that
 	// the namespace has already.
 	Current bool `protobuf:"varint,4,opt,name=current,proto3" json:"current,omitempty"`
@@ -5564,7 +5564,7 @@ func (x *LoadProperties) GetInode() uint64 {
 	return 0
 }
 
-func (x *LoadProperties) GetVersion() uint32 {
+func (x *LoadProperties) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
 	}
@@ -6695,7 +6695,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"RouteWrite\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\x124\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x124\n" +
 	"\n" +
 	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x14\n" +
 	"\x05block\x18\x04 \x01(\rR\x05block\x12\x12\n" +
@@ -6819,7 +6819,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\fLocateBlocks\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\x12\x14\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05first\x18\x04 \x01(\rR\x05first\x12\x14\n" +
 	"\x05count\x18\x05 \x01(\rR\x05count\x12\x1d\n" +
 	"\n" +
@@ -6866,14 +6866,14 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05empty\x18\x0e \x01(\bR\x05empty\x12\x19\n" +
 	"\bif_inode\x18\x0f \x01(\x04R\aifInode\x12\x1d\n" +
 	"\n" +
-	"if_version\x18\x10 \x01(\rR\tifVersion\x12\x1f\n" +
+	"if_version\x18\x10 \x01(\x04R\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
 	"noTakeover\x12\x16\n" +
 	"\x06atomic\x18\x12 \x01(\bR\x06atomic\x12)\n" +
 	"\x10implicit_parents\x18\x13 \x01(\bR\x0fimplicitParents\"\xc1\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x125\n" +
 	"\bprepared\x18\x04 \x01(\v2\x19.forebay.v1.PreparedWriteR\bprepared\x122\n" +
 	"\x06blocks\x18\x05 \x03(\v2\x1a.forebay.v1.BlockLocationsR\x06blocks\x124\n" +
@@ -6893,7 +6893,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\t_mod_time\"=\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\rR\aversion\"\x9f\x01\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\"\x9f\x01\n" +
 	"\rMakeDirectory\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x1c\n" +
@@ -6907,7 +6907,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"no_replace\x18\x03 \x01(\bR\tnoReplace\x12\x14\n" +
 	"\x05inode\x18\x04 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x05 \x01(\rR\aversion\x12(\n" +
+	"\aversion\x18\x05 \x01(\x04R\aversion\x12(\n" +
 	"\x10if_source_parent\x18\x06 \x01(\x04R\x0eifSourceParent\x12(\n" +
 	"\x10if_target_parent\x18\a \x01(\x04R\x0eifTargetParent\"\x92\x02\n" +
 	"\x06Remove\x12\x12\n" +
@@ -6918,7 +6918,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\tdirectory\x18\x04 \x01(\bR\tdirectory\x12\x12\n" +
 	"\x04file\x18\x05 \x01(\bR\x04file\x12\x14\n" +
 	"\x05inode\x18\x06 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\a \x01(\rR\aversion\x12\x14\n" +
+	"\aversion\x18\a \x01(\x04R\aversion\x12\x14\n" +
 	"\x05force\x18\b \x01(\bR\x05force\x12\x14\n" +
 	"\x05prune\x18\t \x01(\bR\x05prune\x12)\n" +
 	"\x10discard_settings\x18\n" +
@@ -6955,7 +6955,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x0eLoadProperties\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x03 \x01(\rR\aversion\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\acurrent\x18\x04 \x01(\bR\acurrent\x12'\n" +
 	"\x0fencryption_only\x18\x05 \x01(\bR\x0eencryptionOnly\x128\n" +
 	"\rsnapshot_file\x18\x06 \x01(\v2\x13.forebay.v1.FileRefR\fsnapshotFile\"\x89\x01\n" +

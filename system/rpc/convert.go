@@ -25,7 +25,8 @@ func StatusToProto(s *dfs.FileStatus) *pb.FileStatus {
 		Unreadable:      s.Unreadable,
 		AccessTime:      timeToNanos(s.AccessTime), ObjectStore: s.ObjectStore, StorageClass: s.StorageClass,
 		ChangeTime: timeToNanos(s.ChangeTime), Target: []byte(s.Target), Token: []byte(s.Token),
-		Snapshot: snapshotEntryToProto(s.Snapshot),
+		Snapshot:    snapshotEntryToProto(s.Snapshot),
+		SharedInode: uint64(s.SharedKey.Inode), SharedVersion: s.SharedKey.Version,
 	}
 }
 
@@ -33,10 +34,7 @@ func snapshotEntryToProto(e *dfs.SnapshotEntry) *pb.SnapshotEntry {
 	if e == nil {
 		return nil
 	}
-	return &pb.SnapshotEntry{
-		Id: e.ID, Root: e.Root, Inode: uint64(e.Content.Inode), Version: e.Content.Version,
-		Fingerprint: e.Fingerprint, ObjectVersion: e.ObjectVersion,
-	}
+	return &pb.SnapshotEntry{Id: e.ID, Root: e.Root, Fingerprint: e.Fingerprint, ObjectVersion: e.ObjectVersion}
 }
 
 // StatusFromProto converts m, which may be nil. The result shares m.Xattr. The path is trusted and
@@ -59,12 +57,12 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		CachedUncertain: m.CachedUncertain,
 		Unreadable:      m.Unreadable, Links: max(int(m.Links), 1),
 		Target: string(m.Target), Token: string(m.Token), ObjectStore: m.ObjectStore, StorageClass: m.StorageClass,
+		SharedKey: dfs.FileVersion{Inode: dfs.InodeID(m.SharedInode), Version: m.SharedVersion},
 	}
 
 	if e := m.Snapshot; e != nil {
 		s.Snapshot = &dfs.SnapshotEntry{
-			ID: e.Id, Root: e.Root, Content: dfs.FileVersion{Inode: dfs.InodeID(e.Inode), Version: e.Version},
-			Fingerprint: e.Fingerprint, ObjectVersion: e.ObjectVersion,
+			ID: e.Id, Root: e.Root, Fingerprint: e.Fingerprint, ObjectVersion: e.ObjectVersion,
 		}
 	}
 
@@ -75,6 +73,14 @@ func StatusFromProto(m *pb.FileStatus) *dfs.FileStatus {
 		s.AccessTime = time.Unix(0, m.AccessTime).UTC()
 	}
 	return s
+}
+
+// CacheKey is dfs.FileStatus.File for a message.
+func CacheKey(m *pb.FileStatus) dfs.FileVersion {
+	if m.SharedInode != 0 {
+		return dfs.FileVersion{Inode: dfs.InodeID(m.SharedInode), Version: m.SharedVersion}
+	}
+	return dfs.FileVersion{Inode: dfs.InodeID(m.Id), Version: m.Version}
 }
 
 // IdentityToProto converts id.

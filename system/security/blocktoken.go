@@ -112,7 +112,7 @@ func (m *macState) text(s string) {
 // file adds the fields of f that select data.
 func (m *macState) file(f *proto.FileRef, write bool) {
 	m.number(f.GetInode())
-	m.number(uint64(f.GetVersion()))
+	m.number(f.GetVersion())
 	m.number(uint64(f.GetBlockSize()))
 
 	if !write {

@@ -170,7 +170,7 @@ func (r *Reader) Status(e *manifest.Entry) *proto.FileStatus {
 	s.BlockSize = f.BlockSize
 	s.ObjectStore = r.Grant.ObjectStore
 	s.MountId, s.UfsPath = f.MountId, f.UfsPath
-	s.Snapshot.Inode, s.Snapshot.Version = f.Inode, f.Version
+	s.SharedInode, s.SharedVersion = f.Inode, f.Version
 	s.Snapshot.Fingerprint = f.Fingerprint
 	s.Snapshot.ObjectVersion = f.Snapshot.ObjectVersion
 	s.Token = security.WithProof(r.Grant.Token, e.Proof)

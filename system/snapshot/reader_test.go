@@ -87,7 +87,7 @@ func TestManifestGrantsNothing(t *testing.T) {
 	for _, imported := range []bool{false, true} {
 		r.Grant.Snapshot.Source.Imported = imported
 		res, err := r.Read(t.Context(), follow, testRoot+"/f")
-		if err != nil || res.Status.Mode != 0o550 || (res.Status.Snapshot.Inode == 7) == imported {
+		if err != nil || res.Status.Mode != 0o550 || (res.Status.SharedInode == 7) == imported {
 			t.Errorf("imported %v: got %v, %v", imported, res, err)
 		}
 	}

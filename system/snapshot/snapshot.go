@@ -70,7 +70,7 @@ func shardedPath(dir string, name []byte) string {
 // FirstDerivedID is the lowest ID that is derived from a hash. No inode has such an ID.
 const FirstDerivedID dfs.InodeID = 1 << 62
 
-// DeriveKey hashes its arguments to a cache key or an ID. A key has 93 bits of the hash, so a user
+// DeriveKey hashes its arguments to a cache key or an ID. A key has 124 bits of the hash, so a user
 // cannot make up an object that is cached in the place of a given one.
 func DeriveKey(a, b uint64, texts ...string) dfs.FileVersion {
 	input := make([]byte, 0, 256)
@@ -82,7 +82,7 @@ func DeriveKey(a, b uint64, texts ...string) dfs.FileVersion {
 	sum := sha256.Sum256(input)
 	return dfs.FileVersion{
 		Inode:   FirstDerivedID | dfs.InodeID(binary.BigEndian.Uint64(sum[:])>>2),
-		Version: max(binary.BigEndian.Uint32(sum[8:])>>1, 1),
+		Version: max(binary.BigEndian.Uint64(sum[8:])>>2, 1),
 	}
 }
 
@@ -104,8 +104,9 @@ func ChunkRef(source *proto.SnapshotSource, chunk *proto.ManifestRef) *proto.Fil
 
 // FileRef returns the location and the cache key of a file's content, without a token.
 //
-// The cache key in the manifest is that of the live file. An imported manifest could use it to read
-// or replace any cached data, so its keys are derived instead.
+// A key names the source of its bytes. The one in the manifest is that of the live file, so it is
+// used only to read that file's own object. A copy, which other users may be able to change, has a
+// key that is derived from its place and fingerprint. So has all that an imported manifest names.
 func FileRef(source *proto.SnapshotSource, e *manifest.Entry) *proto.FileRef {
 	f := &proto.FileRef{
 		Inode: e.Inode, Version: e.Version, BlockSize: e.BlockSize, Length: e.Length, Persisted: true,
@@ -119,7 +120,7 @@ func FileRef(source *proto.SnapshotSource, e *manifest.Entry) *proto.FileRef {
 		f.Fingerprint = e.CopyFingerprint
 	}
 
-	if source.Imported || e.Inode == 0 {
+	if source.Imported || len(e.Copy) > 0 {
 		return withDerivedKey(f)
 	}
 	return f

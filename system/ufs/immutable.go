@@ -8,6 +8,9 @@ type Immutable interface {
 	// Commit returns the commit's hash. A store that is opened with it as OptionCommit has the same
 	// content, even if the URI names a branch that has moved.
 	Commit() string
+	// Repository identifies the server and the repository. In all of its commits, files with the
+	// same fingerprint have the same content.
+	Repository() string
 }
 
 // OptionCommit holds the result of Immutable.Commit. The master adds it to an under-store mount, so

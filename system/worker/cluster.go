@@ -24,20 +24,14 @@ type historyPosition struct {
 	Number, Epoch, Sequence uint64
 }
 
-// rejection records why the leader rejected the worker's registration.
-type rejection struct {
-	err      error
-	diverged bool // the leader has the same cluster identity but a different history
-}
-
 // Cluster returns the cluster that the worker's blocks belong to. It is the zero value until the
 // worker has reached a leader for the first time.
 func (w *Worker) Cluster() dfs.Cluster { return *w.cluster.Load() }
 
 // Rejection returns the reason why the leader rejected this worker, or nil if it did not.
 func (w *Worker) Rejection() error {
-	if r := w.rejection.Load(); r != nil {
-		return r.err
+	if err := w.rejection.Load(); err != nil {
+		return *err
 	}
 	return nil
 }
@@ -92,16 +86,12 @@ func (w *Worker) loadCluster() error {
 }
 
 // checkCaller rejects data requests from a client of another cluster, or of another generation of
-// this cluster (restoring a backup starts a new generation). There, the same inode ID and version
-// may identify different content. Requests that name no cluster are accepted; they come from tools
+// this cluster (restoring a backup starts a new generation). Another cluster uses the same cache keys
+// for other content, and a leader of an earlier generation must commit nothing. Requests that name no cluster are accepted; they come from tools
 // that call the worker directly.
 func (w *Worker) checkCaller(caller dfs.Cluster) error {
 	const op = "check cluster ID"
 	ours := w.Cluster()
-	if r := w.rejection.Load(); r != nil && r.diverged {
-		return r.err
-	}
-
 	switch {
 	case !caller.Known() || caller == ours:
 		return nil
@@ -134,13 +124,13 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 	}
 
 	if err := rpc.ErrorFromProto(response.Refusal); err != nil {
-		if old := w.rejection.Swap(&rejection{err, response.Diverged}); old == nil || old.err.Error() != err.Error() {
+		if old := w.rejection.Swap(&err); old == nil || (*old).Error() != err.Error() {
 			w.log.Error("the leader rejected this worker", "error", err)
 		}
 		return err
 	}
 
-	if err := w.join(response); err != nil {
+	if err := w.join(rpc.ClusterFromProto(response.Cluster)); err != nil {
 		return err
 	}
 
@@ -151,24 +141,13 @@ func (w *Worker) identify(ctx context.Context, stub proto.BlocksClient) error {
 
 // join records on disk that the worker belongs to the leader's cluster. It must finish before the
 // worker serves any request from that cluster.
-func (w *Worker) join(leader *proto.IdentifyResponse) error {
-	old := w.Cluster()
-	cluster := rpc.ClusterFromProto(leader.Cluster)
-	if cluster == old {
+func (w *Worker) join(cluster dfs.Cluster) error {
+	if cluster == w.Cluster() {
 		return nil
 	}
 
 	if err := w.c.Pin.Observe(cluster); err != nil {
 		return err
-	}
-
-	if old.Known() {
-		// The masters were restored from a backup. They may reuse the inode IDs from FirstInode up
-		// and the versions above BaseVersion. Cached files with such numbers were written before
-		// the restore and could be mistaken for new files, so free them.
-		if err := w.store.FreeNewer(dfs.InodeID(leader.FirstInode), leader.BaseVersion); err != nil {
-			return err
-		}
 	}
 
 	if err := writeRecord(w.lock.FS(), w.c.Dir, clusterFile, cluster); err != nil {

@@ -56,7 +56,7 @@ func (w *Worker) holders(ctx context.Context, b dfs.BlockID) []string {
 }
 
 // free drops a file version on the leader's orders, or all versions if version is 0.
-func (w *Worker) free(inode dfs.InodeID, version uint32) {
+func (w *Worker) free(inode dfs.InodeID, version uint64) {
 	w.receiver.Freeing(inode)
 	w.store.Free(inode, version)
 }

@@ -144,7 +144,7 @@ type Worker struct {
 	started time.Time
 
 	cluster        atomic.Pointer[dfs.Cluster]        // never nil
-	rejection      atomic.Pointer[rejection]          // nil unless the leader rejected the last registration
+	rejection      atomic.Pointer[error]              // nil unless the leader rejected the last registration
 	filter         atomic.Pointer[proto.ReportFilter] // nil before the first registration
 	draining       atomic.Bool
 	probed         atomic.Pointer[[]string]        // what the last probeHealth found; see Problems

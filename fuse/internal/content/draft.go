@@ -34,7 +34,7 @@ type draft struct {
 	tail      tailState
 	dirty     bool   // there are unflushed changes
 	safety    safety // whether they may be flushed
-	uploading uint32 // the version of an upload whose outcome is not known yet, or 0
+	uploading uint64 // the version of an upload whose outcome is not known yet, or 0
 
 	// File.changing guards these fields.
 	changes    merge.Changes // valid only if dirty

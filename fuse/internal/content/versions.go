@@ -110,7 +110,7 @@ func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus) *inode.Node {
 		// another.
 		variant := n.Variant
 		if replaces && (inUse || len(e.Inodes.Siblings(n)) > 0) {
-			variant = s.Version
+			variant = uint32(s.Version)
 		}
 
 		next, removed := e.Inodes.Supersede(n, inode.Successor{SharesPrivate: shows, Variant: variant})

@@ -60,7 +60,7 @@ type Pending struct {
 
 // Published describes the version that a flush has created.
 type Published struct {
-	Version uint32
+	Version uint64
 	Lineage version.Lineage
 }
 

@@ -55,7 +55,7 @@ type span struct{ start, end int64 }
 
 // Attempt is a flush whose outcome is unknown. The zero value means that there is none.
 type Attempt struct {
-	Version uint32
+	Version uint64
 	Length  int64
 }
 

@@ -16,7 +16,7 @@ import (
 const (
 	ioBlockBytes = 128 << 10 // st_blksize, from which applications choose their buffer size
 	sectorBytes  = 512       // the unit of st_blocks
-	variantShift = 44        // puts inode.Node.Variant above the bits that inode IDs use in practice
+	variantShift = 44        // puts inode.Node.Variant above the bits in which the IDs of one leader differ
 )
 
 // FillAttr converts n's status to the kernel's format.

@@ -25,8 +25,8 @@ const (
 
 // Lineage says from which earlier versions of its file a version derives.
 type Lineage struct {
-	AppendedSince uint32 // the version extends this one and all later ones
-	EditedSince   uint32 // the version edits or extends this one and all later ones
+	AppendedSince uint64 // the version extends this one and all later ones
+	EditedSince   uint64 // the version edits or extends this one and all later ones
 }
 
 // LineageOf returns the lineage of s.
@@ -58,7 +58,7 @@ func Relate(older, newer *dfs.FileStatus) Relation {
 }
 
 // Next returns the lineage of a version that has the given relation to the version with lineage l.
-func (l Lineage) Next(version uint32, r Relation) Lineage {
+func (l Lineage) Next(version uint64, r Relation) Lineage {
 	switch r {
 	case Extends:
 		return l

@@ -49,6 +49,9 @@ type Scenario struct {
 	// Settle is the fault-free time between the end of the workload and the final check of all
 	// files. Zero skips that check.
 	Settle time.Duration `yaml:"settle,omitempty"`
+	// Rollback ends the run by rolling the masters back to an older state, and reading files whose
+	// discarded versions are still cached. It has no effect without Settle.
+	Rollback bool `yaml:"rollback,omitempty"`
 	// RecoverWithin, if not 0, is how soon after the last fault goodput must be back near the
 	// offered load, and stay there.
 	RecoverWithin time.Duration `yaml:"recoverWithin,omitempty"`

@@ -56,6 +56,7 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 	if p.name != general.name {
 		s.focus(streams, p, kinds)
 	}
+	s.Rollback = len(kinds) == len(FaultKinds) && streams.OneIn("rollback", rollbackOdds)
 	if streams.OneIn("inode store", pebbleOdds) {
 		s.InodeStore = InodeStorePebble
 	}
@@ -72,6 +73,7 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 // Each constant gives the number of seeds of which one has a feature.
 const (
 	pebbleOdds     = 5  // the Pebble inode store
+	rollbackOdds   = 4  // a rollback of the masters, if all fault kinds are allowed
 	anyFaultOdds   = 10 // a certain fault kind, if all kinds are allowed
 	namedFaultOdds = 2  // a fault kind that the caller has named
 )

@@ -20,7 +20,7 @@ type FileInfo struct {
 	Type               string            `json:"type"`
 	Length             int64             `json:"length"`
 	ID                 uint64            `json:"id"`
-	Version            uint32            `json:"version"`
+	Version            uint64            `json:"version"`
 	Completed          bool              `json:"completed"`
 	BlockSize          int64             `json:"blockSize"`
 	Mode               string            `json:"mode"`

@@ -91,7 +91,8 @@ func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderSt
 // worker or admin.
 func (c *Client) OpenStored(ctx context.Context, s *dfs.FileStatus, opts ...client.ReadOption) (*client.File, error) {
 	uncached := *s
-	if s.Persist == dfs.Persisted {
+	if s.Persist == dfs.Persisted && s.Snapshot == nil {
+		uncached.SharedKey = dfs.FileVersion{}
 		uncached.Version = dfs.UncachedVersion
 		uncached.Token = ""
 	}

@@ -225,8 +225,8 @@ func (d *decoder) fields(n *Inode) {
 
 	n.Fingerprint = d.packed()
 	n.ModTime = d.time(hasModTime, hasModNanos)
-	n.Version = uint32(d.uint(hasVersion, uint64(n.Version), math.MaxUint32))
-	n.LastVersion = uint32(d.uint(hasLastVersion, uint64(n.Version), math.MaxUint32))
+	n.Version = d.uint(hasVersion, n.Version, math.MaxUint64)
+	n.LastVersion = d.uint(hasLastVersion, n.Version, math.MaxUint64)
 	n.Persist = dfs.PersistState(d.uint(hasPersist, uint64(n.Persist), math.MaxUint8))
 	n.BlockSize = d.int(hasBlockSize, n.BlockSize)
 	if d.mask&hasFingerprint != 0 {
@@ -261,6 +261,7 @@ func (d *decoder) fields(n *Inode) {
 	n.Expected = d.principal(hasExpected, "")
 	n.PinnedByPolicy = d.mask&hasPinnedByPolicy != 0
 	n.PolicyReplicas = d.int32(hasPolicyReplicas)
+	n.HashScope = d.uint(hasHashScope, 0, math.MaxUint64)
 }
 
 // internLimit is the maximum number of interned strings.

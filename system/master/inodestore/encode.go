@@ -63,6 +63,7 @@ const (
 	hasExpected                     // string
 	hasPinnedByPolicy               // flag only
 	hasPolicyReplicas               // varint
+	hasHashScope                    // uvarint
 	knownBits           = 1<<iota - 1
 )
 
@@ -126,6 +127,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasPacked, packable)
 	set(hasFingerprint, n.Fingerprint != "" && !packable)
 	set(hasDiscovered, n.DiscoveredHour != 0)
+	set(hasHashScope, n.HashScope != 0)
 	set(hasMountID, n.MountID != 0)
 	set(hasPinned, n.Pinned)
 	set(hasLoaded, n.Loaded)
@@ -247,8 +249,8 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.uint(hasLength, uint64(length))
 	e.packed(n.Fingerprint)
 	e.time(hasModTime, hasModNanos, n.ModTime)
-	e.uint(hasVersion, uint64(n.Version))
-	e.uint(hasLastVersion, uint64(n.LastVersion))
+	e.uint(hasVersion, n.Version)
+	e.uint(hasLastVersion, n.LastVersion)
 	e.uint(hasPersist, uint64(n.Persist))
 	e.int(hasBlockSize, n.BlockSize)
 	e.string(hasFingerprint, n.Fingerprint)
@@ -266,6 +268,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasMover, n.Mover)
 	e.string(hasExpected, n.Expected)
 	e.int(hasPolicyReplicas, int64(n.PolicyReplicas))
+	e.uint(hasHashScope, n.HashScope)
 	return e.buf
 }
 

@@ -67,14 +67,16 @@ type Inode struct {
 	// It is 0 if the modification time was recent then.
 	DiscoveredHour uint32
 
-	Version     uint32 // the version of the readable content; 0 if no write has completed yet
-	LastVersion uint32 // the highest version ever assigned; versions are not reused
+	Version     uint64 // the version of the readable content; 0 if no write has completed yet
+	LastVersion uint64 // the highest version ever assigned; versions are not reused
 	Writing     bool   // LastVersion is being written
 	Persist     dfs.PersistState
 	Fingerprint string
-	MountID     dfs.MountID // the under-store mount rooted at this directory, or 0
-	Pinned      bool
-	Loaded      bool // the directory's children were loaded from the under store
+	// HashScope is mounttable.Mount.HashScope for a file that was found in such a store.
+	HashScope uint64
+	MountID   dfs.MountID // the under-store mount rooted at this directory, or 0
+	Pinned    bool
+	Loaded    bool // the directory's children were loaded from the under store
 	// Unpublished is set while no version of the file can have reached the under store. Whatever
 	// the store has at the file's path then belongs to another program.
 	Unpublished bool
@@ -177,9 +179,9 @@ const (
 	TableGateway Table = 'G'
 	// TableSnapshot maps a directory's path ‖ 0 ‖ name -> proto.DatasetSnapshot.
 	TableSnapshot Table = 'S'
-	// TableSnapshotPin is the set of inode ID ‖ version ‖ tree ID, for the cache keys in the pinned
-	// trees of dataset snapshots.
-	TableSnapshotPin Table = 'N'
+	// TableSharedPin is the set of inode ID ‖ version ‖ tree ID, for the cache keys in the pinned
+	// trees of dataset snapshots. For a pinned file with a shared key, its own ID replaces the tree ID.
+	TableSharedPin Table = 'N'
 	// TablePinnedTree has the same records as tree ID ‖ inode ID ‖ version.
 	TablePinnedTree Table = 'n'
 )

@@ -7,10 +7,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-const (
-	othersWrite = 0o022
-	sticky      = 0o1000
-)
+const othersWrite = 0o022
 
 // checkPrivate returns Conflict if another user of a file system can change the repository, as
 // one who has planted it can. own is a file that the caller has just written with privateMode.
@@ -32,27 +29,4 @@ func (r *Repository) checkPrivate(ctx context.Context, own ufs.Entry) error {
 			dir.Owner, dir.Mode, own.Owner)
 	}
 	return nil
-}
-
-// Replacers returns the users of a file system, except root and the repository's owner, who can
-// put another directory in the repository's place. If unnamed is set, further users can.
-func (r *Repository) Replacers(ctx context.Context) (users []string, unnamed bool, _ error) {
-	own, err := r.Store.Stat(ctx, r.Dir)
-	if err != nil {
-		return nil, false, err
-	}
-
-	for dir := r.Dir; dir != ""; {
-		dir, _ = ufs.Split(dir)
-		e, err := r.Store.Stat(ctx, dir)
-		if err != nil {
-			return nil, false, err
-		}
-
-		if e.Owner != own.Owner && e.Owner != "root" {
-			users = append(users, e.Owner)
-		}
-		unnamed = unnamed || (e.Mode&othersWrite != 0 && e.Mode&sticky == 0)
-	}
-	return users, unnamed, nil
 }

@@ -138,6 +138,11 @@ func decodeRevision(body []byte, asked string) (revision, error) {
 // Commit implements ufs.Immutable.
 func (s *store) Commit() string { return s.at.revision }
 
+// Repository implements ufs.Immutable.
+func (s *store) Repository() string {
+	return s.client.endpoint.JoinPath(s.at.kind, s.at.repository).String()
+}
+
 func (s *store) Create(_ context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
 	return nil, ufs.ErrImmutable("create", path)
 }

@@ -12,8 +12,8 @@ import (
 // A budget bounds the write amplification. Each byte that leaves a tier lets compaction copy
 // copiesPerDeadByte bytes, so a tier writes at most 1 + copiesPerDeadByte times what it admits.
 // While the budget does not cover a segment, the evictor evicts more, which adds to the budget and
-// makes the segments sparser. Compaction exceeds the budget only if nothing can be evicted, if the
-// disk is full, or for FreeNewer.
+// makes the segments sparser. Compaction exceeds the budget only if nothing can be evicted, or if
+// the disk is full.
 const (
 	copiesPerDeadByte = 1.5
 

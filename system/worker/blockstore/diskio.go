@@ -90,9 +90,9 @@ func (d *diskIO) subdirPath(tierIndex int, sub byte) string {
 // to the tier's directory, the path is SUBDIRECTORY/INODE-VERSION in hexadecimal.
 func (d *diskIO) pairPath(tierIndex int, id dfs.FileVersion) string {
 	var number [8]byte
-	name := append(hex.AppendEncode(make([]byte, 0, 32), []byte{subdir(id)}), '/')
+	name := append(hex.AppendEncode(make([]byte, 0, 40), []byte{subdir(id)}), '/')
 	name = append(hex.AppendEncode(name, binary.BigEndian.AppendUint64(number[:0], uint64(id.Inode))), '-')
-	name = hex.AppendEncode(name, binary.BigEndian.AppendUint32(number[:0], id.Version))
+	name = hex.AppendEncode(name, binary.BigEndian.AppendUint64(number[:0], id.Version))
 	t := d.tiers[tierIndex]
 	return t.FS().PathJoin(t.Dir(), string(name))
 }

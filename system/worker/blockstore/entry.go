@@ -9,13 +9,13 @@ import (
 )
 
 // entry is all that the store keeps in memory for a packed file, besides the state of the eviction
-// policy. It has 48 bytes and no pointers.
+// policy. It has 56 bytes and no pointers.
 //
 // A block in a backing file has an entry as well, so that both kinds share the lists of usage. Such
 // an entry has only an inode, a version, a position and a recency.
 type entry struct {
 	inode    dfs.InodeID
-	version  uint32
+	version  uint64
 	position uint32     // the offset of the record in its segment, or the index of a block
 	segment  slots.Slot // in packedIndex.segments; None for a block
 	origin   slots.Slot // in packedIndex.origins
@@ -78,7 +78,7 @@ func (e *entry) hash() uint64 {
 	if e.isPacked() {
 		return mix(uint64(e.inode))
 	}
-	return mix(mix(uint64(e.inode)) + uint64(e.version)<<32 + uint64(e.position))
+	return mix(mix(uint64(e.inode)) + e.version<<32 + uint64(e.position))
 }
 
 // mix is multiplicative hashing, with the best bits moved to the bottom.

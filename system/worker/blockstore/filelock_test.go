@@ -41,7 +41,7 @@ func TestPairPath(t *testing.T) { testenv.Virtual(t, testPairPath) }
 func testPairPath(t *testing.T) {
 	s := openStore(t, vfs.NewMem(), 16<<20)
 	got := s.disk.pairPath(0, dfs.FileVersion{Inode: 0xabc0d01, Version: 0x1f})
-	if want := s.disk.subdirPath(0, 0x0c) + "/000000000abc0d01-0000001f"; got != want {
+	if want := s.disk.subdirPath(0, 0x0c) + "/000000000abc0d01-000000000000001f"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

@@ -399,7 +399,7 @@ func (ix *memIndex) nextFile(id dfs.FileVersion) (next *file, indexes []uint32) 
 
 // versions returns the given version of an inode, or all cached versions in ascending order if
 // version is 0. The caller must hold mu.
-func (ix *memIndex) versions(inode dfs.InodeID, version uint32) (files []*file) {
+func (ix *memIndex) versions(inode dfs.InodeID, version uint64) (files []*file) {
 	ix.files.ascend(dfs.FileVersion{Inode: inode, Version: version}, func(f *file) bool {
 		if f.id.Inode != inode || (version != 0 && f.id.Version != version) {
 			return false

@@ -135,11 +135,11 @@ func recordFlags(extra bool) byte {
 
 // recordChecksum returns the checksum in the last word of a record.
 func recordChecksum(id dfs.FileVersion, start, length int64, checksums []byte) uint32 {
-	var where [28]byte
+	var where [32]byte
 	binary.LittleEndian.PutUint64(where[0:], uint64(id.Inode))
-	binary.LittleEndian.PutUint32(where[8:], id.Version)
-	binary.LittleEndian.PutUint64(where[12:], uint64(start))
-	binary.LittleEndian.PutUint64(where[20:], uint64(length))
+	binary.LittleEndian.PutUint64(where[8:], id.Version)
+	binary.LittleEndian.PutUint64(where[16:], uint64(start))
+	binary.LittleEndian.PutUint64(where[24:], uint64(length))
 	return crc32.Update(crc32.Checksum(where[:], castagnoli), castagnoli, checksums)
 }
 
@@ -159,17 +159,17 @@ func parseRecord(id dfs.FileVersion, start, length int64, r []byte) (s pageCheck
 // that a torn write leaves the previous header intact. The encoding is little endian:
 //
 //	offset  content
-//	0       magic "Forebay2"
+//	0       magic "Forebay3"
 //	8       sequence number
 //	16      inode
 //	24      version
-//	28      flags: 1 persisted, 2 pinned
 //	32      block size
 //	40      file length
 //	48      cache share
 //	56      under-store mount
-//	64      length of the directory's path in the under store
-//	66      that path, and then the CRC32C of all preceding bytes
+//	64      flags: 1 persisted, 2 pinned
+//	65      length of the directory's path in the under store
+//	67      that path, and then the CRC32C of all preceding bytes
 //
 // The record of page n, counting block by block, is at recordsStart + n*recordBytes:
 //
@@ -187,8 +187,8 @@ type header struct {
 }
 
 const (
-	headerMagic        = 0x3279_6162_6572_6f46 // "Forebay2"
-	headerDataBytes    = 66                    // without the path
+	headerMagic        = 0x3379_6162_6572_6f46 // "Forebay3"
+	headerDataBytes    = 67                    // without the path
 	maxHeaderPathBytes = slotBytes - headerDataBytes - 4
 )
 
@@ -200,19 +200,19 @@ func (h header) encode() []byte {
 	binary.LittleEndian.PutUint64(b[0:], headerMagic)
 	binary.LittleEndian.PutUint64(b[8:], h.sequence)
 	binary.LittleEndian.PutUint64(b[16:], uint64(h.id.Inode))
-	binary.LittleEndian.PutUint32(b[24:], h.id.Version)
+	binary.LittleEndian.PutUint64(b[24:], h.id.Version)
 	if h.persisted {
-		b[28] |= 1
+		b[64] |= 1
 	}
 	if h.pinned {
-		b[28] |= 2
+		b[64] |= 2
 	}
 
 	binary.LittleEndian.PutUint64(b[32:], uint64(h.geometry.blockSize))
 	binary.LittleEndian.PutUint64(b[40:], uint64(h.geometry.length))
 	binary.LittleEndian.PutUint64(b[48:], h.share)
 	binary.LittleEndian.PutUint64(b[56:], uint64(dir.mount))
-	binary.LittleEndian.PutUint16(b[64:], uint16(len(dir.path)))
+	binary.LittleEndian.PutUint16(b[65:], uint16(len(dir.path)))
 	b = append(b, dir.path...)
 	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli))
 }
@@ -224,16 +224,16 @@ func decodeHeader(b []byte) (h header, ok bool) {
 		return h, false
 	}
 
-	end := headerDataBytes + int(binary.LittleEndian.Uint16(b[64:]))
+	end := headerDataBytes + int(binary.LittleEndian.Uint16(b[65:]))
 	if end+4 > min(len(b), slotBytes) || binary.LittleEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return h, false
 	}
 
 	h.sequence = binary.LittleEndian.Uint64(b[8:])
 	h.id = dfs.FileVersion{
-		Inode: dfs.InodeID(binary.LittleEndian.Uint64(b[16:])), Version: binary.LittleEndian.Uint32(b[24:]),
+		Inode: dfs.InodeID(binary.LittleEndian.Uint64(b[16:])), Version: binary.LittleEndian.Uint64(b[24:]),
 	}
-	h.persisted, h.pinned = b[28]&1 != 0, b[28]&2 != 0
+	h.persisted, h.pinned = b[64]&1 != 0, b[64]&2 != 0
 	h.geometry.blockSize = int64(binary.LittleEndian.Uint64(b[32:]))
 	h.geometry.length = int64(binary.LittleEndian.Uint64(b[40:]))
 	h.share = binary.LittleEndian.Uint64(b[48:])

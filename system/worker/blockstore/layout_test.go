@@ -56,8 +56,8 @@ func TestTornHeader(t *testing.T) {
 
 // FuzzRecord checks that a record is rejected if its bytes, version or length differ.
 func FuzzRecord(f *testing.F) {
-	f.Add(uint64(1), uint32(1), int64(0), int64(100), 5, byte(1))
-	f.Fuzz(func(t *testing.T, inode uint64, version uint32, start, length int64, at int, flip byte) {
+	f.Add(uint64(1), uint64(1), int64(0), int64(100), 5, byte(1))
+	f.Fuzz(func(t *testing.T, inode uint64, version uint64, start, length int64, at int, flip byte) {
 		id := dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version}
 		s := checksumPage([]byte("some bytes"))
 		r := encodeRecord(id, start, length, &s)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"os"
 	"slices"
 	"time"
@@ -146,7 +145,7 @@ func (s *Store) finishLoading(segments []*segment) {
 // packedChange is a change to the files that packedVersions returns.
 type packedChange struct {
 	inode   dfs.InodeID
-	version uint32
+	version uint64
 	change  func(*packedFile)
 }
 
@@ -163,7 +162,7 @@ func (ix *memIndex) apply(c packedChange) {
 // changePacked calls change under mu for a packed version of an inode, or for all if version is 0.
 // If segments are still loading, it repeats the change after the last one. Until then, newly loaded
 // files are served unchanged, and Close discards the repetition.
-func (s *Store) changePacked(inode dfs.InodeID, version uint32, change func(*packedFile)) {
+func (s *Store) changePacked(inode dfs.InodeID, version uint64, change func(*packedFile)) {
 	c := packedChange{inode, version, change}
 	p := &s.index.packed
 
@@ -226,9 +225,6 @@ func (s *Store) loadSegment(seg *segment) bool {
 	ix.mu.Lock()
 	defer ix.mu.Unlock()
 
-	if index.Damaged { // A later start may be able to read more.
-		seg.noteFile(dfs.FileVersion{Inode: math.MaxUint64, Version: math.MaxUint32})
-	}
 	seg.loading = false
 	seg.members = slices.Clone(seg.members) // drops the unused capacity
 
@@ -266,7 +262,6 @@ func (s *Store) readIndex(seg *segment) (packed.Index, error) {
 // loadEntry adds a file unless it was removed or is already cached, as after a crash during a move.
 // It returns the bytes of the segment that the entry accounts for. The caller must hold mu.
 func (ix *memIndex) loadEntry(seg *segment, e packed.Entry, o packed.Origin) (listed int64) {
-	seg.noteFile(e.File)
 	listed = packed.RecordBytes(e.Length)
 
 	switch {
@@ -284,70 +279,4 @@ func (ix *memIndex) loadEntry(seg *segment, e packed.Entry, o packed.Origin) (li
 		ix.counters.RecoveredBlocks.Add(1)
 	}
 	return listed
-}
-
-// FreeNewer durably frees the file versions whose inode is at least firstInode, or whose version is
-// above baseVersion, so that those numbers can be used again. After an error, some may reappear at
-// the next start.
-func (s *Store) FreeNewer(firstInode dfs.InodeID, baseVersion uint32) error {
-	isNewer := func(id dfs.FileVersion) bool { return id.Inode >= firstInode || id.Version > baseVersion }
-	if err := s.awaitLoaded(); err != nil {
-		return err
-	}
-
-	s.index.mu.Lock()
-	files := s.index.allFiles()
-	s.index.mu.Unlock()
-
-	for _, f := range files {
-		if isNewer(f.id) {
-			s.Free(f.id.Inode, f.id.Version)
-		}
-	}
-
-	// All files go first, so that no move between tiers can copy one into another segment.
-	for _, seg := range s.segmentsWith(isNewer) {
-		s.disk.dropMembers(seg, isNewer)
-	}
-
-	// Damage to an index could undo a removal, so no segment may keep such a record, even dead.
-	for _, seg := range s.segmentsWith(isNewer) {
-		s.space.compact(seg)
-		s.disk.dropMembers(seg, anyFile)
-	}
-	if left := s.segmentsWith(isNewer); len(left) > 0 {
-		return dfs.Errorf(dfs.Unavailable, "remove segment", left[0].records.path, "it is in use: try again")
-	}
-	return s.syncDirectories()
-}
-
-// segmentsWith returns the segments that may hold a record, live or dead, that satisfies isNewer.
-func (s *Store) segmentsWith(isNewer func(dfs.FileVersion) bool) (segments []*segment) {
-	s.index.mu.Lock()
-	defer s.index.mu.Unlock()
-
-	for tierIndex := range s.tiers {
-		segments = append(segments, s.index.segmentsOf(tierIndex)...)
-	}
-	return slices.DeleteFunc(segments, func(seg *segment) bool { return !isNewer(seg.newest) })
-}
-
-// syncDirectories makes the removal of files from the writable tiers durable.
-func (s *Store) syncDirectories() error {
-	for tierIndex, t := range s.tiers {
-		if t.Writable() != nil {
-			continue
-		}
-
-		dirs := []string{t.FS().PathJoin(t.Dir(), SegmentDir)}
-		for sub := range byte(numSubdirs) {
-			dirs = append(dirs, s.disk.subdirPath(tierIndex, sub))
-		}
-		for _, dir := range dirs {
-			if err := disk.SyncDir(t.FS(), dir); err != nil && !errors.Is(err, os.ErrNotExist) {
-				return s.disk.diskError(tierIndex, err, "sync directory", dir)
-			}
-		}
-	}
-	return nil
 }

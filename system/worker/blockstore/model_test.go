@@ -46,7 +46,7 @@ type model struct {
 	r        *rand.Rand
 	s        *blockstore.Store
 	files    map[dfs.InodeID]*modelFile
-	versions [21]uint32           // latest version of each inode
+	versions [21]uint64           // latest version of each inode
 	reported map[dfs.BlockID]bool // the master's view, built from reported changes
 	config   blockstore.Config
 }
@@ -327,7 +327,7 @@ func (m *model) restart(crash bool) {
 			continue
 		}
 
-		for version := uint32(1); version < f.ref.File.Version; version++ {
+		for version := uint64(1); version < f.ref.File.Version; version++ {
 			m.s.Free(inode, version)
 		}
 

@@ -257,7 +257,7 @@ func testHolesSpareCompaction(t *testing.T) {
 	r := newPackRig(t, 1<<30)
 	r.length = func(int) int64 { return 100_000 }
 	r.restart().fill(0, files)
-	if seg := r.segmentsWith(anyFile)[0]; !r.disk.punchSegment(hole{seg, maxSegmentBytes, minHoleBytes}) {
+	if seg := r.index.segmentsOf(0)[0]; !r.disk.punchSegment(hole{seg, maxSegmentBytes, minHoleBytes}) {
 		t.Skip("the file system cannot punch small holes")
 	}
 
@@ -386,34 +386,14 @@ func testRewriteOfPackedFile(t *testing.T) {
 	r.restart().fill(1, 2)
 	r.must(r.write(0, make([]byte, 4096), true))
 
-	seg := r.segmentsWith(anyFile)[0]
+	seg := r.index.segmentsOf(0)[0]
 	r.must(errors.Join(seg.records.file.Sync(), seg.index.file.Sync()))
-	r.must(errors.Join(r.syncDirectories(), disk.SyncDir(memory, "/tier")))
+	r.must(errors.Join(disk.SyncDir(memory, "/tier/"+SegmentDir), disk.SyncDir(memory, "/tier")))
 	r.must(r.write(0, r.content(0), true))
 
 	r.fs = memory.CrashClone(vfs.CrashCloneCfg{})
 	if r.restart().hits(0, 2) == 0 {
 		t.Error("the segment did not survive")
-	}
-}
-
-// TestFreeNewer checks that no record with a reusable ID stays on disk, even a dead one.
-func TestFreeNewer(t *testing.T) { testenv.Virtual(t, testFreeNewer) }
-
-func testFreeNewer(t *testing.T) {
-	r := newPackRig(t, 1<<30).restart()
-	r.fill(0, 20)
-	r.Free(20, 0)
-	r.restart().fill(20, 30)
-	r.must(r.FreeNewer(20, 1))
-
-	for _, name := range r.segmentFiles(recordsSuffix) {
-		if b, _ := os.ReadFile(name); bytes.Contains(b, r.content(19)) || bytes.Contains(b, r.content(25)) {
-			t.Errorf("%s still has a freed file", name)
-		}
-	}
-	if n := r.restart().hits(0, 30); n != 19 {
-		t.Errorf("%d files are cached", n)
 	}
 }
 

@@ -118,7 +118,7 @@ func (ix *memIndex) packedFor(ref *Ref) (p packedFile, ok bool) {
 }
 
 // packedVersions is like memIndex.versions for packed files, but returns them in any order.
-func (ix *memIndex) packedVersions(inode dfs.InodeID, version uint32) (files []packedFile) {
+func (ix *memIndex) packedVersions(inode dfs.InodeID, version uint64) (files []packedFile) {
 	for slot := ix.entries.First(mix(uint64(inode))); slot != slots.None; slot = ix.entries.Next(slot) {
 		if e := ix.entries.At(slot); e.isPacked() && e.inode == inode && (version == 0 || e.version == version) {
 			p, _ := ix.packedAt(slot)

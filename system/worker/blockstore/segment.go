@@ -45,8 +45,6 @@ type segment struct {
 	members []slots.Slot
 	// origins has the origins in the index, while the segment is open for appends.
 	origins map[origin]packed.OriginRef
-	// newest has the highest inode and the highest version of any record, live or dead.
-	newest dfs.FileVersion
 
 	live                 int   // records that are in use or being written
 	liveBytes, deadBytes int64 // by packedUsage; compaction would free deadBytes
@@ -80,11 +78,6 @@ func (g *segment) deadFraction() float64 {
 func (g *segment) addLive(r packed.Record) {
 	g.live++
 	g.liveBytes += packedUsage(r.Length)
-	g.noteFile(r.File)
-}
-
-func (g *segment) noteFile(id dfs.FileVersion) {
-	g.newest = dfs.FileVersion{Inode: max(g.newest.Inode, id.Inode), Version: max(g.newest.Version, id.Version)}
 }
 
 // encodeEntry returns what must be appended to the index for e, and the reference to its origin.

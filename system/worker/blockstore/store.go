@@ -326,7 +326,7 @@ func (s *Store) Promote(ref *Ref, offset int64) bool {
 // unpersisted blocks. It frees the space of unused blocks before it returns. Blocks that are being
 // read are freed by their last reader, and uncommitted writes are not affected. The space of a
 // packed file is freed by punching a hole, or later by compaction.
-func (s *Store) Free(inode dfs.InodeID, version uint32) {
+func (s *Store) Free(inode dfs.InodeID, version uint64) {
 	defer s.changePacked(inode, version, func(p *packedFile) {
 		s.index.invalidatePacked(p)
 		s.space.wakeEvictor.TrySend(struct{}{})
@@ -353,7 +353,7 @@ func (s *Store) Free(inode dfs.InodeID, version uint32) {
 
 // SetPinned pins or unpins a cached file version, or all versions if version is 0. An error means
 // that a header could not be written; the flag then lasts only until restart.
-func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32, pinned bool) error {
+func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint64, pinned bool) error {
 	err := s.updateFlags(ctx, inode, version, func(f *file) {
 		if f.pinned != pinned {
 			f.pinned = pinned
@@ -368,7 +368,7 @@ func (s *Store) SetPinned(ctx context.Context, inode dfs.InodeID, version uint32
 // SetPersisted marks a file version as present in the under store, which makes its blocks
 // evictable, and reports the blocks again. An error means that a header could not be written; the
 // file is then unpersisted again after a restart, which is safe.
-func (s *Store) SetPersisted(ctx context.Context, inode dfs.InodeID, version uint32) error {
+func (s *Store) SetPersisted(ctx context.Context, inode dfs.InodeID, version uint64) error {
 	return s.updateFlags(ctx, inode, version, func(f *file) {
 		if !f.persisted {
 			f.persisted = true
@@ -380,7 +380,7 @@ func (s *Store) SetPersisted(ctx context.Context, inode dfs.InodeID, version uin
 // updateFlags applies change to the matching files and then rewrites their headers. Headers are not
 // synced: if a crash loses a flag, the master sees that in the block report and sends the command
 // again.
-func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint32, change func(*file)) error {
+func (s *Store) updateFlags(ctx context.Context, inode dfs.InodeID, version uint64, change func(*file)) error {
 	s.index.mu.Lock()
 	var pairs []*filePair
 	for _, f := range s.index.versions(inode, version) {

@@ -91,7 +91,7 @@ func hashOf[K comparable]() func(K) uint64 {
 	switch any(zero).(type) {
 	case dfs.BlockID:
 		hash = func(b dfs.BlockID) uint64 {
-			return mix(mix(uint64(b.File.Inode)) + uint64(b.File.Version)<<32 + uint64(b.Index))
+			return mix(mix(uint64(b.File.Inode)) + b.File.Version<<32 + uint64(b.Index))
 		}
 	case int:
 		hash = func(i int) uint64 { return mix(uint64(i)) }

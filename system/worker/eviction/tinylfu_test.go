@@ -66,7 +66,7 @@ func TestHashes(t *testing.T) {
 	hash := hashOf[dfs.BlockID]()
 	seen := map[uint64]dfs.BlockID{}
 	for inode := range dfs.InodeID(20) {
-		for version := range uint32(20) {
+		for version := range uint64(20) {
 			for index := range uint32(20) {
 				b := dfs.BlockID{File: dfs.FileVersion{Inode: inode, Version: version}, Index: index}
 				if other, ok := seen[hash(b)]; ok {

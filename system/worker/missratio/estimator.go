@@ -65,7 +65,7 @@ func NewEstimator(policy string, capacity Capacity) *Estimator {
 // Hash returns the hash by which a block is sampled. It is independent of the block's placement.
 func Hash(b dfs.BlockID) uint64 {
 	h := uint64(0x5a4d5c0ffee)
-	for _, part := range [...]uint64{uint64(b.File.Inode), uint64(b.File.Version)<<32 | uint64(b.Index)} {
+	for _, part := range [...]uint64{uint64(b.File.Inode), b.File.Version<<32 | uint64(b.Index)} {
 		h += part // The next three lines are the finalizer of SplitMix64.
 		h = (h ^ h>>30) * 0xbf58476d1ce4e5b9
 		h = (h ^ h>>27) * 0x94d049bb133111eb

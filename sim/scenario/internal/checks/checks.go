@@ -244,7 +244,7 @@ const beingWritten = 0
 // retries for a while, because the final check's own reads have just changed the caches. The
 // argument there maps each existing file to its version. Both maps are nil if the files could not
 // be listed.
-func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32,
+func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint64,
 	bounded map[dfs.FileVersion]bool,
 ) error {
 	for i := 0; ; i++ {
@@ -295,7 +295,7 @@ var leaveCachedBlocks = []string{
 // Dropping other blocks is best effort. It is required only if the file was removed, was not read
 // just before its removal, and the run had no faults, no FUSE mounts and none of the operations
 // in leaveCachedBlocks.
-func (c *Checker) mustBeDropped(f blockstore.CachedFile, there map[dfs.InodeID]uint32) bool {
+func (c *Checker) mustBeDropped(f blockstore.CachedFile, there map[dfs.InodeID]uint64) bool {
 	version, ok := there[f.File.Inode]
 	if f.Unpersisted || f.Pinned {
 		return !ok || (version != beingWritten && version != f.File.Version)

@@ -23,7 +23,7 @@ type Final struct {
 	users []*user.User
 	Jobs  []measure.JobOutcome
 
-	versions   map[dfs.InodeID]uint32   // version of every existing file; nil if unknown
+	versions   map[dfs.InodeID]uint64   // version of every existing file; nil if unknown
 	replicated []*dfs.FileStatus        // files with a minimum replication
 	bounded    map[dfs.FileVersion]bool // versions with either replication bound; nil if unknown
 }
@@ -78,7 +78,7 @@ func (j *Final) checkAll() {
 // listAllFiles records the versions of all files. After an error it leaves them unknown, because a
 // partial list would make existing files look deleted.
 func (j *Final) listAllFiles(ctx context.Context) error {
-	there := map[dfs.InodeID]uint32{}
+	there := map[dfs.InodeID]uint64{}
 	bounded := map[dfs.FileVersion]bool{}
 	err := j.Client.WalkDir(ctx, "/", func(_ string, s *dfs.FileStatus, err error) error {
 		if err == nil && !s.IsDir() {

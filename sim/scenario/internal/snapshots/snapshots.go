@@ -134,6 +134,9 @@ func (t *trial) Step(ctx context.Context) error {
 	if t.Rand.IntN(4) == 0 {
 		return t.change(ctx)
 	}
+	if t.Rand.IntN(25) == 0 {
+		return pick(t, t.createAsReader, t.editCopy)(ctx)
+	}
 
 	switch s := &t.slots[t.Rand.IntN(len(t.slots))]; {
 	case s.phase == unused:

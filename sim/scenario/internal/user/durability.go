@@ -25,9 +25,6 @@ func (u *User) recordAcknowledged(p dfs.Path, f *oracle.File, s *dfs.FileStatus)
 
 	if f.Writes.First == 0 {
 		f.Writes = oracle.WriteCount{First: s.Version}
-	} else if r.Cluster.Recovered() && s.Version > f.Writes.First+1000 {
-		// Version numbers jump ahead after a disaster recovery.
-		f.Writes = oracle.WriteCount{First: s.Version - 1, Started: 1}
 	}
 
 	if f.WrittenThrough() {

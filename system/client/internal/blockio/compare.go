@@ -89,7 +89,8 @@ func (c *Client) listUnderStore(
 func (c *Client) Holders(ctx context.Context, s *dfs.FileStatus) (holders []dfs.WorkerID, err error) {
 	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
 		blocks, err := c.Locate(ctx, &pb.LocateBlocks{
-			Inode: uint64(s.ID), Version: s.Version, First: first, Count: min(locateAtOnce, s.Blocks()-first),
+			Inode: uint64(s.File().Inode), Version: s.File().Version,
+			First: first, Count: min(locateAtOnce, s.Blocks()-first),
 		})
 		if err != nil {
 			return nil, dfs.Wrap(err, "locate", string(s.Path))

@@ -218,7 +218,8 @@ func (t *content) holdersOf(ctx context.Context, index uint32) (_ []dfs.WorkerID
 	// Locate by inode rather than by path, because the master then waits for workers that are still
 	// registering their blocks.
 	blocks, err := t.c.Locate(ctx, &pb.LocateBlocks{
-		Inode: uint64(t.status.ID), Version: t.status.Version, First: index, Count: count, AnyHolder: true,
+		Inode: uint64(t.status.File().Inode), Version: t.status.File().Version,
+		First: index, Count: count, AnyHolder: true,
 	})
 	if err != nil {
 		return nil, false, err

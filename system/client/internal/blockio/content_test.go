@@ -55,7 +55,7 @@ func (w *blockWorld) script(_ context.Context, b *pb.OperationBatch) (*pb.Result
 // TestCandidates checks the candidates for an unpersisted block, and the error for each reason why
 // there may be none.
 func TestCandidates(t *testing.T) {
-	now := func(version uint32, persist dfs.PersistState) *pb.FileStatus {
+	now := func(version uint64, persist dfs.PersistState) *pb.FileStatus {
 		return &pb.FileStatus{
 			Id: 7, Version: version, Path: "/f", Length: 2500, BlockSize: 1000,
 			Persist: pb.PersistState(persist), UfsPath: "f",

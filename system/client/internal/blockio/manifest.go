@@ -14,8 +14,10 @@ import (
 // ReadManifest is a snapshot.ChunkLoader. It chooses workers, and fails over, as for a small file.
 func (c *Client) ReadManifest(ctx context.Context, q *pb.ReadManifestRequest) (*manifest.Chunk, error) {
 	ref := snapshot.ChunkRef(q.Source, q.Chunk)
-	entry := &dfs.SnapshotEntry{Content: dfs.FileVersion{Inode: dfs.InodeID(ref.Inode), Version: ref.Version}}
-	file := newContent(c, &dfs.FileStatus{Type: dfs.TypeFile, Persist: dfs.Persisted, Snapshot: entry})
+	key := dfs.FileVersion{Inode: dfs.InodeID(ref.Inode), Version: ref.Version}
+	file := newContent(c, &dfs.FileStatus{
+		Type: dfs.TypeFile, Persist: dfs.Persisted, SharedKey: key, Snapshot: &dfs.SnapshotEntry{},
+	})
 
 	retry := c.core.NewRetrier(ctx)
 	for {

@@ -30,7 +30,7 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int)
 		// Locate by inode rather than by path, because the master then waits for workers that are
 		// still registering their blocks.
 		known, err := c.Locate(ctx,
-			&pb.LocateBlocks{Inode: uint64(s.ID), Version: s.Version, First: first, Count: count})
+			&pb.LocateBlocks{Inode: uint64(s.File().Inode), Version: s.File().Version, First: first, Count: count})
 		if err != nil {
 			return copied, dfs.Wrap(err, op, string(s.Path))
 		}

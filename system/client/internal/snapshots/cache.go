@@ -45,7 +45,7 @@ func addCachedBytes(ctx context.Context, view *session.View, statuses ...*pb.Fil
 		locate := &pb.LocateFiles{}
 		for _, s := range files {
 			locate.Files = append(locate.Files, &pb.FileRef{
-				Inode: s.Snapshot.Inode, Version: s.Snapshot.Version, Length: s.Length, BlockSize: s.BlockSize,
+				Inode: s.SharedInode, Version: s.SharedVersion, Length: s.Length, BlockSize: s.BlockSize,
 			})
 		}
 

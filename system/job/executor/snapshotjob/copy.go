@@ -45,10 +45,6 @@ func (it *item) lacksCopy() bool { return it.entry.Copy == nil }
 
 // copyFiles gives files their copies, and returns those whose objects have changed.
 func (c *creation) copyFiles(ctx context.Context, files []*item, earlier []*proto.DatasetSnapshot) ([]*item, error) {
-	if err := c.separateCacheKeys(ctx, files); err != nil {
-		return nil, err
-	}
-
 	for _, s := range earlier {
 		if err := c.reuseCopies(ctx, files, s); err != nil {
 			return nil, err
@@ -59,32 +55,6 @@ func (c *creation) copyFiles(ctx context.Context, files []*item, earlier []*prot
 	names := c.repo.NewCopyNames(len(files))
 	err := repository.ForEach(ctx, c.Host, len(files), func(i int) error { return c.copyFile(ctx, files[i], names[i]) })
 	return filter(files, (*item).lacksCopy), err
-}
-
-// separateCacheKeys takes the live file's cache key from each file whose copy a user other than its
-// owner could replace. A file system's fingerprint says nothing about the content, and the live
-// file's readers have not chosen to trust the repository.
-func (c *creation) separateCacheKeys(ctx context.Context, files []*item) error {
-	if len(files) == 0 || !ufs.IsPOSIX(c.repo.Store) {
-		return nil
-	}
-
-	users, unnamed, err := c.repo.Replacers(ctx)
-	if err != nil {
-		return err
-	}
-	if !c.Spec.Snapshot.Superuser {
-		users = append(users, c.Owner.User)
-	}
-
-	for _, it := range files {
-		if unnamed || slices.ContainsFunc(users, func(user string) bool { return user != it.status.Owner }) {
-			it.entry.Inode = 0
-			it.entry.Version = 0
-			it.entry.BlockSize = 0
-		}
-	}
-	return nil
 }
 
 // reuseCopies gives files the intact copies that an earlier snapshot has of their content.

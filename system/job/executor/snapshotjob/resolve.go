@@ -176,8 +176,8 @@ func entryOf(s *dfs.FileStatus) *proto.ManifestEntry {
 
 	e.Type = proto.FileType_FILE_TYPE_FILE
 	e.Length = s.Length
-	e.Inode = uint64(s.ID)
-	e.Version = s.Version
+	e.Inode = uint64(s.File().Inode)
+	e.Version = s.File().Version
 	e.BlockSize = s.BlockSize
 	if s.Persist == dfs.Persisted {
 		e.Fingerprint = s.Fingerprint

@@ -63,7 +63,7 @@ func (m *Manager) FreeVersion(n *inodestore.Inode) {
 }
 
 // sendFree broadcasts a FREE command, because any worker may have a copy.
-func (m *Manager) sendFree(n *inodestore.Inode, version uint32) {
+func (m *Manager) sendFree(n *inodestore.Inode, version uint64) {
 	if !n.IsDir() && (n.Length > 0 || n.Pinned) {
 		m.release(proto.WorkerCommand_FREE, FileVersion(n, version), n.Version)
 	}
@@ -78,14 +78,14 @@ func (m *Manager) FreeUnfinished(f dfs.FileVersion) {
 }
 
 // Send queues a command for every worker that the block map lists for the given version of n.
-func (m *Manager) Send(n *inodestore.Inode, version uint32, c *proto.WorkerCommand) {
+func (m *Manager) Send(n *inodestore.Inode, version uint64, c *proto.WorkerCommand) {
 	for _, w := range m.Map.Holders(FileVersion(n, version), BlockCount(n)) {
 		m.Workers.Enqueue(w, c)
 	}
 }
 
-// FileVersion returns the cache key of a version of n.
-func FileVersion(n *inodestore.Inode, version uint32) dfs.FileVersion {
+// FileVersion returns n's own cache key for a version. See also namespace.CacheKey.
+func FileVersion(n *inodestore.Inode, version uint64) dfs.FileVersion {
 	return dfs.FileVersion{Inode: n.ID, Version: version}
 }
 

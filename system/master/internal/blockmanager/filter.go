@@ -102,7 +102,7 @@ func (f *reportFilter) rebuild(seek seekFunc) error {
 		err = f.scan(seek, inodestore.TableReplicas)
 	}
 	if err == nil {
-		err = f.scan(seek, inodestore.TableSnapshotPin)
+		err = f.scan(seek, inodestore.TableSharedPin)
 	}
 
 	f.mu.Lock()

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -50,7 +51,7 @@ type Lookup struct {
 
 // WholeFile returns a Lookup for the current version of n.
 func WholeFile(n *inodestore.Inode, ranks int) *Lookup {
-	return &Lookup{File: FileVersion(n, n.Version), Count: BlockCount(n), Ranks: ranks}
+	return &Lookup{File: namespace.CacheKey(n), Count: BlockCount(n), Ranks: ranks}
 }
 
 // CachedBytes returns the size of the blocks that were found, for a file with the given geometry.

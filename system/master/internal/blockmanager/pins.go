@@ -39,8 +39,8 @@ func (m *Manager) SendPinChange(c namespace.PinChange) {
 // release broadcasts UNPIN or FREE for f, but spares the versions that dataset snapshots pin. If f
 // stands for all versions and includes such a one, the command names only the version current, and
 // reports correct the flags of the others.
-func (m *Manager) release(action proto.WorkerCommand_Action, f dfs.FileVersion, current uint32) {
-	if !m.PinnedBySnapshot(f) {
+func (m *Manager) release(action proto.WorkerCommand_Action, f dfs.FileVersion, current uint64) {
+	if !m.HasSharedPin(f) {
 		m.Workers.Broadcast(action, f)
 		return
 	}
@@ -51,16 +51,16 @@ func (m *Manager) release(action proto.WorkerCommand_Action, f dfs.FileVersion, 
 	}
 }
 
-// PinnedBySnapshot reports whether a dataset snapshot pins f, or the state cannot be read.
-func (m *Manager) PinnedBySnapshot(f dfs.FileVersion) bool {
-	pinned, err := m.State.PinnedBySnapshot(f, 0)
+// HasSharedPin reports whether a dataset snapshot pins f, or the state cannot be read.
+func (m *Manager) HasSharedPin(f dfs.FileVersion) bool {
+	pinned, err := m.State.HasSharedPin(f, 0)
 	return pinned || err != nil
 }
 
 // MustKeep reports whether f is pinned or unpersisted, or the state cannot be read. It ignores the
 // pins of the dataset snapshot with the ID except.
 func (m *Manager) MustKeep(f dfs.FileVersion, except uint64) bool {
-	if pinned, err := m.State.PinnedBySnapshot(f, except); pinned || err != nil {
+	if pinned, err := m.State.HasSharedPin(f, except); pinned || err != nil {
 		return true
 	}
 
@@ -113,7 +113,7 @@ func (m *Manager) reconcilePins(files []*proto.CachedFile) ([]*proto.WorkerComma
 
 	var commands []*proto.WorkerCommand
 	for _, f := range files {
-		inSnapshot, err := m.State.PinnedBySnapshot(fileVersion(f), 0)
+		inSnapshot, err := m.State.HasSharedPin(fileVersion(f), 0)
 		if err != nil {
 			return nil, err
 		}

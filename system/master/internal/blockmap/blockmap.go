@@ -43,7 +43,7 @@ func (m *Map) shardOf(b dfs.BlockID) *shard {
 // following bits the slot.
 func hashOf(b dfs.BlockID) uint64 {
 	x := uint64(b.File.Inode)*0x9e3779b97f4a7c15 + uint64(b.Index)*0xd6e8feb86659fd93 +
-		uint64(b.File.Version)*0xa0761d6478bd642f
+		b.File.Version*0xa0761d6478bd642f
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
 	x = (x ^ x>>27) * 0x94d049bb133111eb
 	return x ^ x>>31

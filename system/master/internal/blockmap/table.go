@@ -7,8 +7,7 @@ import (
 )
 
 // table maps blocks to their inline holders, using open addressing with linear probing in a
-// pointer-free slice. It needs 24 to 40 bytes per block and one lookup, where a Go map needed 67
-// bytes and two.
+// pointer-free slice. It needs 36 to 54 bytes per block and one lookup, where a Go map needs two.
 //
 // An entry without holders is free. There is no free slot between an entry's home and its actual
 // slot, so a search ends at the first free slot.
@@ -21,11 +20,11 @@ type table struct {
 }
 
 // entry is a slot of the table. It stores the fields of the block ID separately in order to fit in
-// 24 bytes.
+// 32 bytes.
 type entry struct {
-	inode          dfs.InodeID
-	version, index uint32
-	holders        holders
+	file    dfs.FileVersion
+	index   uint32
+	holders holders
 }
 
 const minTableSize = 8
@@ -41,11 +40,11 @@ func (t *table) home(hash uint64) int {
 }
 
 func (e *entry) is(b dfs.BlockID) bool {
-	return e.inode == b.File.Inode && e.version == b.File.Version && e.index == b.Index
+	return e.file == b.File && e.index == b.Index
 }
 
 func (e *entry) block() dfs.BlockID {
-	return dfs.BlockID{File: dfs.FileVersion{Inode: e.inode, Version: e.version}, Index: e.index}
+	return dfs.BlockID{File: e.file, Index: e.index}
 }
 
 // find returns the index of b's entry, or -1. The index is valid until the table changes.
@@ -84,7 +83,7 @@ func (t *table) entryFor(b dfs.BlockID) *entry {
 	}
 
 	t.used++
-	t.entries[i] = entry{inode: b.File.Inode, version: b.File.Version, index: b.Index}
+	t.entries[i] = entry{file: b.File, index: b.Index}
 	return &t.entries[i]
 }
 

@@ -39,7 +39,7 @@ func TestTableAgainstMap(t *testing.T) {
 		ids := 5 + rng.IntN(200)
 		for step := range 2000 {
 			b := dfs.BlockID{
-				File:  dfs.FileVersion{Inode: dfs.InodeID(rng.IntN(ids)), Version: uint32(rng.IntN(2))},
+				File:  dfs.FileVersion{Inode: dfs.InodeID(rng.IntN(ids)), Version: uint64(rng.IntN(2))},
 				Index: uint32(rng.IntN(2)),
 			}
 			switch rng.IntN(20) {
@@ -78,7 +78,7 @@ func TestTableAgainstMap(t *testing.T) {
 
 // TestTableIsSmall checks the size of an entry and the range of the load factor.
 func TestTableIsSmall(t *testing.T) {
-	if size := unsafe.Sizeof(entry{}); size != 24 {
+	if size := unsafe.Sizeof(entry{}); size != 32 {
 		t.Errorf("an entry is %d bytes", size)
 	}
 	var s shard

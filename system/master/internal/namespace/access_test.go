@@ -213,7 +213,10 @@ func testNothingIsColdAtFirst(t *testing.T) {
 		late); b.h.Now().Sub(at) > time.Hour || err != nil {
 		t.Errorf("files of a new mount have access time %v, %v", at, err)
 	}
-	if err := b.e.Renumber(background); err != nil {
+	if err := b.e.Identify(background, dfs.Cluster{ID: 1, Generation: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.e.Identify(background, dfs.Cluster{ID: 1, Generation: 2}); err != nil {
 		t.Fatal(err)
 	}
 	b.wantIdle("after a restore", "/m/a", 0)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"math"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -12,8 +11,8 @@ import (
 )
 
 // Bootstrap logs the first entry of an epoch and waits until it is applied. From then on, entries
-// of earlier epochs are rejected. The entry announces the leader's client address, and creates the
-// root directory if there is none.
+// of earlier epochs are rejected. The entry announces the leader's client address. It creates the
+// root directory if there is none, and otherwise moves on to unused IDs and versions.
 func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address string) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		root, err := e.view.Child(0, "")
@@ -28,6 +27,8 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 			t.startEmpty(root.ID)
 			t.putVersion(LatestVersion)
 			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
+		} else {
+			t.skipUsedNumbers()
 		}
 
 		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
@@ -43,52 +44,35 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 	return t.Wait(ctx)
 }
 
-// After a restore from a backup, the next inode ID and file version are derived from the clock, so
-// that restoring one backup twice does not repeat them. This assumes that IDs and versions normally
-// grow no faster than the following rates.
-const (
-	idsPerSecond      = 1 << 22 // keeps IDs below 2^53, the limit of many JSON parsers, until 2038
-	versionsPerMinute = 64
-	// versionsPerRestore is the minimum amount by which a restore raises the lowest version number
-	// for new content. It matters if the backup was taken shortly after an earlier restore, when
-	// the clock alone would not give a higher number than the versions in the backup.
-	versionsPerRestore = 1 << 16
-)
+// numbersSince is the time that corresponds to the number 0 in skipUsedNumbers. IDs stay below 2^53,
+// the limit of many JSON parsers, for 285 years from then.
+var numbersSince = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// versionsSince is the time that corresponds to version 0 when a restore derives file versions from
-// the clock.
-var versionsSince = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
+// maxNumberJump limits the random step of skipUsedNumbers.
+const maxNumberJump = 1 << 36
 
-// Renumber is called after a restore from a backup. It raises future inode IDs and file versions
-// above all that the cluster may have assigned after the backup was taken, and waits until that is
-// applied. Workers still cache data under those numbers, so reusing one would serve the wrong
-// content.
-func (e *Evaluator) Renumber(ctx context.Context) error {
-	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		now := e.now()
-		if id := uint64(now.Unix()) * idsPerSecond; id > e.nextID {
-			e.nextID, e.reserved = id, id+idReservation
-			t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
-		}
-
-		v := uint64(max(now.Sub(versionsSince), 0)/time.Minute) * versionsPerMinute
-		v = max(v, uint64(e.versions)+versionsPerRestore)
-		if v < math.MaxUint32 {
-			e.versions = uint32(v)
-			t.putRecord(inodestore.TableMeta, metaVersions, idKey(v))
-		}
-
-		t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(now))
-		return nil
-	})
-	if err != nil {
-		return err
+// skipUsedNumbers raises future IDs and file versions above those of every earlier leader.
+//
+// Workers, clients and kernels cache data by inode ID and version, so no pair may ever name two
+// contents. The state cannot say which numbers were used, because it may come from a backup or an
+// older copy of the masters' disks. So each leader continues at the time in microseconds, which
+// numbers do not outrun for long. If the clock is behind the state, a random step makes a repetition
+// improbable instead.
+func (t *txn) skipUsedNumbers() {
+	e := t.e
+	first := uint64(max(e.now().Sub(numbersSince).Microseconds(), 0))
+	if first <= e.nextID {
+		first = e.nextID + e.h.Rand().Uint64N(maxNumberJump)
 	}
-	return t.Wait(ctx)
+
+	e.nextID = first
+	e.reserved = first + idReservation
+	e.baseVersion = first
+	t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 }
 
 // nextVersion returns the version that follows last. The caller holds e.mu.
-func (e *Evaluator) nextVersion(last uint32) uint32 { return max(last, e.versions) + 1 }
+func (e *Evaluator) nextVersion(last uint64) uint64 { return max(last, e.baseVersion) + 1 }
 
 // Keys of TableMeta.
 var (
@@ -106,12 +90,12 @@ type ClusterIdentity struct {
 	// Since the last restore or recovery, inode IDs start at FirstInode and new file versions are
 	// above BaseVersion.
 	FirstInode  dfs.InodeID
-	BaseVersion uint32
+	BaseVersion uint64
 }
 
 func (c ClusterIdentity) encode() []byte {
 	b := binary.BigEndian.AppendUint64(idKey(uint64(c.ID)), c.Generation)
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(b, uint64(c.FirstInode)), c.BaseVersion)
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, uint64(c.FirstInode)), c.BaseVersion)
 }
 
 // decodeIdentity decodes the record metaIdentity. A missing record yields the zero value.
@@ -119,12 +103,12 @@ func decodeIdentity(b []byte) (ClusterIdentity, error) {
 	if b == nil {
 		return ClusterIdentity{}, nil
 	}
-	if len(b) != 28 {
+	if len(b) != 32 {
 		return ClusterIdentity{}, dfs.Errorf(dfs.Corrupted, "decode cluster identity", "", "impossible value %x", b)
 	}
 	return ClusterIdentity{
 		Cluster:    dfs.Cluster{ID: dfs.ClusterID(keyID(b)), Generation: keyID(b[8:])},
-		FirstInode: dfs.InodeID(keyID(b[16:])), BaseVersion: binary.BigEndian.Uint32(b[24:]),
+		FirstInode: dfs.InodeID(keyID(b[16:])), BaseVersion: keyID(b[24:]),
 	}, nil
 }
 
@@ -164,11 +148,16 @@ func (m *StateMachine) observeIdentity(e *effect) {
 	m.identity.Store(&identity)
 }
 
-// Identify records the cluster's identity, and returns once the record is applied. When it starts a
-// new generation of an existing cluster, the caller must call Renumber first.
+// Identify records the cluster's identity, and returns once the record is applied. A new generation
+// of an existing cluster treats all files as read now, because its access times are out of date.
 func (e *Evaluator) Identify(ctx context.Context, c dfs.Cluster) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		identity := ClusterIdentity{Cluster: c, FirstInode: dfs.InodeID(e.nextID), BaseVersion: e.versions}
+		identity := ClusterIdentity{Cluster: c, FirstInode: dfs.InodeID(e.nextID)}
+		if e.m.Cluster().Known() {
+			identity.BaseVersion = e.baseVersion
+			t.putRecord(inodestore.TableAccess, idKey(allFiles), accessValue(e.now()))
+		}
+
 		t.putRecord(inodestore.TableMeta, metaIdentity, identity.encode())
 		return nil
 	})
@@ -180,8 +169,8 @@ func (e *Evaluator) Identify(ctx context.Context, c dfs.Cluster) error {
 
 // HistoryPosition identifies an applied journal entry. Workers remember the latest position that
 // they received. That lets them detect masters whose directories were replaced by an older copy:
-// such masters have the same cluster identity, but would allocate inode IDs and versions a second
-// time.
+// such masters have the same cluster identity, but would discard newer unpersisted files, repeat
+// old orders, and not know which newer directories are private.
 type HistoryPosition struct {
 	Number          uint64 // the epoch's ordinal number, counted from 1
 	Epoch, Sequence uint64
@@ -238,7 +227,7 @@ func (m *StateMachine) putEndedEpochs(b inodestore.Batch) {
 // effects without interpreting them, so an older build would not notice data that it does not
 // understand. A feature that logs such data needs a new version and a call of RequireVersion. A new
 // cluster starts at its first leader's LatestVersion, and only Upgrade raises it.
-type Version uint32
+type Version uint64
 
 // The cluster versions. The values are persistent, so only append to the list.
 const (

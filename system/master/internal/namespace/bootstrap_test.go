@@ -15,62 +15,61 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// TestRenumber checks that IDs and versions assigned after a restore are higher than any used
-// before, also under the next leader. A restored file keeps its version until it is overwritten.
-func TestRenumber(t *testing.T) { testenv.Virtual(t, testRenumber) }
-
-func testRenumber(t *testing.T) {
-	time.Sleep(time.Until(versionsSince.AddDate(1, 0, 0))) // Virtual time starts before that date.
-	l := newLeader(t)
-	write := func(p dfs.Path) uint32 { return l.create(t, asRoot, p, dfs.WriteMustCache).LastVersion }
-	before := time.Now()
-	old := l.mkdir(t, "/old")
-	if v := write("/file"); v != 1 {
-		t.Fatalf("a new file's version is %d", v)
+// TestLeadersRepeatNoNumbers starts two leaders on equal states, as after a rollback. They must not
+// allocate the same ID or version, whether or not the clock is right.
+func TestLeadersRepeatNoNumbers(t *testing.T) {
+	for name, start := range map[string]time.Time{"right clock": numbersSince.AddDate(7, 0, 0), "wrong clock": {}} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Virtual(t, func(t *testing.T) { testLeadersRepeatNoNumbers(t, start) })
+		})
 	}
+}
 
-	kept := l.peek(t, "/file").ID
-	if err := l.e.Renumber(background); err != nil {
-		t.Fatal(err)
-	}
-	if n := l.peek(t, "/file"); n.ID != kept || n.LastVersion != 1 {
-		t.Errorf("a restored file became inode %d, version %d", n.ID, n.LastVersion)
-	}
+func testLeadersRepeatNoNumbers(t *testing.T, start time.Time) {
+	time.Sleep(time.Until(start)) // Virtual time starts before numbersSince.
 
-	check := func(name dfs.Path) {
-		t.Helper()
-		if n := l.mkdir(t, name); uint64(n.ID) < uint64(before.Unix())*idsPerSecond || n.ID <= old.ID ||
-			uint64(n.ID) >= 1<<53 {
-			t.Errorf("%s has id %d", name, n.ID)
+	var ids []dfs.InodeID
+	var versions []uint64
+	for range 2 {
+		l := newLeader(t)
+		l.create(t, asRoot, "/file", dfs.WriteMustCache)
+		l.e.Close()
+		time.Sleep(time.Millisecond)
+
+		next, err := NewEvaluator(l.h, l.tee.StateMachine, memjournal.Open(l.h, l.tee), nil)
+		if err != nil {
+			t.Fatal(err)
 		}
+		t.Cleanup(next.Close)
+
+		l.e = next
+		if err := next.Bootstrap(background, "root", "root", "m1", "a:1"); err != nil {
+			t.Fatal(err)
+		}
+		if n := l.peek(t, "/file"); n.LastVersion != 1 {
+			t.Errorf("an untouched file has version %d", n.LastVersion)
+		}
+
+		ids = append(ids, l.mkdir(t, "/new").ID)
+		versions = append(versions, l.create(t, asRoot, "/file", dfs.WriteMustCache).LastVersion)
 	}
 
-	check("/new")
-	first := write("/file")
-	if least := uint32(before.Sub(versionsSince)/time.Minute) * versionsPerMinute; first <= least {
-		t.Errorf("the next version is %d, want one above %d", first, least)
+	if ids[0] == ids[1] || versions[0] == versions[1] || max(ids[0], ids[1]) >= 1<<53 {
+		t.Errorf("the leaders have allocated the IDs %v and the versions %v", ids, versions)
 	}
-	if v := write("/file"); v != first+1 {
-		t.Errorf("the version after %d is %d", first, v)
+}
+
+// bootstrapWithoutSkipping is Bootstrap for tests that predict IDs and versions across leaders.
+func bootstrapWithoutSkipping(e *Evaluator, address string) error {
+	next := e.nextID
+	if err := e.Bootstrap(background, "root", "root", "m1", address); err != nil || e.baseVersion == 0 {
+		return err
 	}
 
-	l.e.Close()
-	next, err := NewEvaluator(l.h, l.tee.StateMachine, memjournal.Open(l.h, l.tee), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(next.Close)
-
-	l.e = next
-	if err := l.e.Bootstrap(background, "root", "root", "m1", "a:1"); err != nil {
-		t.Fatal(err)
-	}
-
-	check("/newer")
-	write("/other")
-	if v := write("/other"); v <= first-1 {
-		t.Errorf("under the next leader a second version is %d", v)
-	}
+	return e.logOwn(background, nil, func(t *txn) {
+		e.nextID, e.reserved, e.baseVersion = next, next, 0
+		t.putRecord(inodestore.TableMeta, metaNextID, idKey(next))
+	})
 }
 
 func FuzzDecodeIdentity(f *testing.F) {

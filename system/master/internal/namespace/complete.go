@@ -322,7 +322,7 @@ func persistAfter(w dfs.WriteType) dfs.PersistState {
 // not secret, so r's user must also own the file or have write permission. For an atomic write,
 // planAtomic checks the permission.
 func (e *Evaluator) writing(
-	r *Request, session dfs.SessionID, id dfs.InodeID, version uint32, op, path string,
+	r *Request, session dfs.SessionID, id dfs.InodeID, version uint64, op, path string,
 ) (*inodestore.Inode, openWrite, error) {
 	n, open, err := e.view.openVersion(id, version, op, path)
 	if err != nil {
@@ -339,7 +339,7 @@ func (e *Evaluator) writing(
 }
 
 // openVersion returns the inode and open write of a version, regardless of its session.
-func (o *overlay) openVersion(id dfs.InodeID, version uint32, op, path string) (*inodestore.Inode, openWrite, error) {
+func (o *overlay) openVersion(id dfs.InodeID, version uint64, op, path string) (*inodestore.Inode, openWrite, error) {
 	open, found, err := writeOf(o.Record, dfs.FileVersion{Inode: id, Version: version})
 	if err != nil {
 		return nil, openWrite{}, dfs.Wrap(err, op, path)

@@ -20,7 +20,7 @@ type Outcome struct {
 }
 
 // Result returns the mutation's result in the compact form that is recorded for retries.
-func (t *Proposal) Result() (id dfs.InodeID, version uint32, count int64) {
+func (t *Proposal) Result() (id dfs.InodeID, version uint64, count int64) {
 	return t.result.inode, t.result.version, t.result.count
 }
 
@@ -210,7 +210,7 @@ func (e *Evaluator) now() time.Time {
 }
 
 // newInode returns a file whose first write has begun, and which has no place and no owner yet.
-func newInode(id dfs.InodeID, version uint32, op *proto.CreateFile) *inodestore.Inode {
+func newInode(id dfs.InodeID, version uint64, op *proto.CreateFile) *inodestore.Inode {
 	n := &inodestore.Inode{
 		ID: id, Type: dfs.TypeFile, Mode: op.Mode & 0o7777, BlockSize: cmp.Or(op.BlockSize, dfs.DefaultBlockSizeBytes),
 		LastVersion: version, Writing: true, Persist: dfs.NotPersisted, Unpublished: !op.Overwrite,

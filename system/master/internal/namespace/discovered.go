@@ -16,7 +16,7 @@ import (
 // Discovered returns an inode with the permissions that the under-store entry e gets when it is
 // loaded into the directory parent. The result is for permission checks only.
 func Discovered(mount *mounttable.Mount, parent *inodestore.Inode, e ufs.Entry) *inodestore.Inode {
-	return new(fromStore(0, parent, &e, ModesOf(mount), e.ModTime))
+	return new(fromStore(0, parent, &e, sourceOf(mount), e.ModTime))
 }
 
 // setDiscoveredPermissions sets the permissions of n, which is the new inode of the entry e.

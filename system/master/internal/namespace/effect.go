@@ -86,7 +86,7 @@ type sessionResults struct {
 type result struct {
 	sequence uint64
 	inode    dfs.InodeID
-	version  uint32
+	version  uint64
 	count    int64
 }
 
@@ -165,7 +165,7 @@ func appendResults(dst []byte, s *sessionResults) []byte {
 	for _, a := range s.results {
 		dst = binary.AppendUvarint(dst, a.sequence)
 		dst = binary.AppendUvarint(dst, uint64(a.inode))
-		dst = binary.AppendUvarint(dst, uint64(a.version))
+		dst = binary.AppendUvarint(dst, a.version)
 		dst = binary.AppendVarint(dst, a.count)
 	}
 	return dst
@@ -179,7 +179,7 @@ func decodeResults(session dfs.SessionID, b []byte) (*sessionResults, error) {
 		s.results = append(s.results, result{
 			sequence: d.uvarint(),
 			inode:    dfs.InodeID(d.uvarint()),
-			version:  uint32(d.uvarint()),
+			version:  d.uvarint(),
 			count:    d.varint(),
 		})
 	}

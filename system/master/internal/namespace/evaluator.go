@@ -56,26 +56,26 @@ type Evaluator struct {
 	stopped      host.Event                            // set when nothing more will be proposed
 	leases       *cachelease.Table                     // see SetLeaseTable; may be nil
 
-	mu        sync.Mutex // guards the following fields; never held while blocking
-	view      *overlay
-	open      *batch
-	sequence  uint64
-	nextID    uint64
-	reserved  uint64
-	versions  uint32 // new file versions are above this; see Renumber
-	lastTime  int64
-	failed    error
-	pending   map[pendingKey]pendingResult
-	nonces    map[uint64]dfs.SessionID // sessions that are proposed but not yet applied
-	txn       txn                      // reused, to avoid allocations
-	inFlight  map[uint64]*batch        // proposed batches by sequence
-	pathLocks pathLockTable
-	locks     *lockTable
-	newFiles  newFileSet
-	usages    usageCache
-	hasQuotas bool // a directory may have a quota
-	watches   []*Watch
-	snapshots *SnapshotTable // including the proposed changes
+	mu          sync.Mutex // guards the following fields; never held while blocking
+	view        *overlay
+	open        *batch
+	sequence    uint64
+	nextID      uint64
+	reserved    uint64
+	baseVersion uint64 // new file versions are above this; see skipUsedNumbers
+	lastTime    int64
+	failed      error
+	pending     map[pendingKey]pendingResult
+	nonces      map[uint64]dfs.SessionID // sessions that are proposed but not yet applied
+	txn         txn                      // reused, to avoid allocations
+	inFlight    map[uint64]*batch        // proposed batches by sequence
+	pathLocks   pathLockTable
+	locks       *lockTable
+	newFiles    newFileSet
+	usages      usageCache
+	hasQuotas   bool // a directory may have a quota
+	watches     []*Watch
+	snapshots   *SnapshotTable // including the proposed changes
 	// lastGrants has, by ID, a time after the last grant of each dataset snapshot that is being
 	// removed.
 	lastGrants map[uint64]time.Time
@@ -140,12 +140,6 @@ func NewEvaluator(h host.Host, m *StateMachine, j journal.Journal, onFatal func(
 	e.nextID = max(keyID(next), uint64(dfs.RootID)+1)
 	e.reserved = e.nextID
 	e.newFiles = newFileSet{firstID: e.nextID, publishing: map[dfs.InodeID]bool{}}
-	versions, err := m.store.Record(inodestore.TableMeta, metaVersions)
-	if err != nil {
-		return nil, err
-	}
-
-	e.versions = uint32(keyID(versions))
 	e.locks, err = m.loadLocks()
 	if err != nil {
 		return nil, err

@@ -29,30 +29,32 @@ const (
 // generation has it.
 const outdatedStamp = math.MaxUint64
 
-// orderStamp returns the stamp of the generation with the given ClusterIdentity.BaseVersion.
-func orderStamp(baseVersion uint32) []byte {
+// currentStamp returns the stamp of the orders that this generation gives.
+func (m *StateMachine) currentStamp() []byte {
+	baseVersion := m.Identity().BaseVersion
 	if baseVersion == 0 {
 		return []byte{}
 	}
-	return idKey(uint64(baseVersion))
+	return idKey(baseVersion)
 }
 
 // isHeld reports whether a record has the stamp of an earlier generation.
 func (m *StateMachine) isHeld(stamp []byte) bool {
-	return keyID(stamp) != uint64(m.Identity().BaseVersion)
+	return keyID(stamp) != m.Identity().BaseVersion
 }
 
 // keptStamp returns the stamp of a file in the persist queue, or the current one if the file is not
 // queued.
 func (t *txn) keptStamp(id dfs.InodeID) []byte {
-	if t.e.versions == 0 {
-		return orderStamp(0)
+	current := t.e.m.currentStamp()
+	if len(current) == 0 {
+		return current
 	}
 
 	stamp, err := t.e.view.Record(inodestore.TablePersist, idKey(uint64(id)))
 	t.readErr = cmp.Or(t.readErr, err)
 	if stamp == nil {
-		return orderStamp(t.e.versions)
+		return current
 	}
 	return bytes.Clone(stamp)
 }
@@ -60,7 +62,7 @@ func (t *txn) keptStamp(id dfs.InodeID) []byte {
 // persistStamp returns the stamp for the queued file n. New content is a new order.
 func (t *txn) persistStamp(before, n *inodestore.Inode) []byte {
 	if before.Version != n.Version {
-		return orderStamp(t.e.versions)
+		return t.e.m.currentStamp()
 	}
 	return t.keptStamp(n.ID)
 }
@@ -137,7 +139,7 @@ func (e *Evaluator) EndHold(ctx context.Context, id dfs.InodeID, release bool) (
 		switch {
 		case !e.m.isHeld(t.keptStamp(id)):
 		case release:
-			t.putRecord(inodestore.TablePersist, idKey(uint64(id)), orderStamp(e.versions))
+			t.putRecord(inodestore.TablePersist, idKey(uint64(id)), e.m.currentStamp())
 		default:
 			discarded := *n
 			discarded.Persist = dfs.NotPersisted
@@ -172,7 +174,7 @@ func (e *Evaluator) HoldOutdated(ctx context.Context, n *inodestore.Inode) error
 
 // MarkBackup records that all existing content is known from a backup, and abandons all open
 // writes. They ended long ago, and would hide what the under stores have at their paths. The caller
-// has called Renumber, and serves no requests yet.
+// serves no requests yet.
 func (e *Evaluator) MarkBackup(ctx context.Context) error {
 	return e.logOwn(ctx, nil, func(t *txn) {
 		err := e.m.store.Records(inodestore.TableOpenWrite, nil, nil, func(key, value []byte) bool {
@@ -186,7 +188,7 @@ func (e *Evaluator) MarkBackup(ctx context.Context) error {
 		t.readErr = cmp.Or(t.readErr, err)
 
 		if !t.endStep() {
-			first := ClusterIdentity{FirstInode: dfs.InodeID(e.nextID), BaseVersion: e.versions}
+			first := ClusterIdentity{FirstInode: dfs.InodeID(e.nextID), BaseVersion: e.baseVersion}
 			t.putRecord(inodestore.TableMeta, []byte(metaBackup), first.encode())
 		}
 	})

@@ -65,7 +65,7 @@ func (s Subject) Superseded(n *inodestore.Inode) bool {
 
 // subjectBytes is the length of the fixed part of an intent's value: an inode ID, a version, a time
 // and a digest. The redo record follows.
-const subjectBytes = 8 + 4 + 8 + 16
+const subjectBytes = 8 + 8 + 8 + 16
 
 func encodeIntent(s Subject, plan []byte) []byte {
 	var began int64
@@ -74,7 +74,7 @@ func encodeIntent(s Subject, plan []byte) []byte {
 	}
 
 	value := binary.BigEndian.AppendUint64(nil, uint64(s.File.Inode))
-	value = binary.BigEndian.AppendUint32(value, s.File.Version)
+	value = binary.BigEndian.AppendUint64(value, s.File.Version)
 	value = binary.BigEndian.AppendUint64(value, uint64(began))
 	value = append(value, s.operation[:]...)
 	return append(value, plan...)
@@ -86,9 +86,9 @@ func decodeIntent(value []byte) (s Subject, plan []byte) {
 		return Subject{}, nil
 	}
 
-	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: binary.BigEndian.Uint32(value[8:])}
-	s.operation = operationDigest(value[20:])
-	if nanos := int64(binary.BigEndian.Uint64(value[12:])); nanos != 0 {
+	s.File = dfs.FileVersion{Inode: dfs.InodeID(keyID(value[:8])), Version: keyID(value[8:])}
+	s.operation = operationDigest(value[24:])
+	if nanos := int64(binary.BigEndian.Uint64(value[16:])); nanos != 0 {
 		s.Began = time.Unix(0, nanos)
 	}
 	return s, value[subjectBytes:]

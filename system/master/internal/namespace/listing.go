@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -256,8 +257,8 @@ type NewTree struct {
 // Stage logs the descendants of new directories, waits until they are applied, and sets each
 // Listing.Staged. inodes is the number of the directories and all of their descendants. The caller
 // must call Discard afterwards, even if Stage fails.
-func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, modes ufs.Modes) error {
-	s := &staging{e: e, ctx: ctx, modes: modes, tableBytes: buggifySmallTable.Bound(e.h, maxTableBytes, 1)}
+func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mount *mounttable.Mount) error {
+	s := &staging{e: e, ctx: ctx, source: sourceOf(mount), tableBytes: buggifySmallTable.Bound(e.h, maxTableBytes, 1)}
 	defer func() { _, _ = s.table.Finish() }() // Release the writer after an error.
 
 	_, err := e.do(ctx, Request{}, nil, func(t *txn) error {
@@ -322,7 +323,7 @@ type staging struct {
 	e          *Evaluator
 	ctx        context.Context
 	now        time.Time
-	modes      ufs.Modes
+	source     source
 	nextID     uint64
 	dirs       []*stagedDirectory // in the order of their IDs
 	table      inodestore.TableWriter
@@ -336,7 +337,7 @@ type staging struct {
 
 // describe sets n to a new inode for entry. l is the listing of a directory, or nil.
 func (s *staging) describe(n, parent *inodestore.Inode, entry *ufs.Entry, l *Listing) {
-	*n = fromStore(dfs.InodeID(s.nextID), parent, entry, s.modes, s.now)
+	*n = fromStore(dfs.InodeID(s.nextID), parent, entry, s.source, s.now)
 	n.Loaded = l != nil && l.Complete && !l.Partial
 	s.nextID++
 }

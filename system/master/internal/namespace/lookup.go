@@ -243,6 +243,10 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 		StorageClass: n.StorageClass,
 	}
 
+	if sharesKey(n) {
+		key := CacheKey(n)
+		s.SharedInode, s.SharedVersion = uint64(key.Inode), key.Version
+	}
 	if n.Target != "" {
 		s.Target = []byte(n.Target)
 	}

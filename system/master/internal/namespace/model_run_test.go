@@ -96,7 +96,7 @@ type clientSession struct {
 
 type begunVersion struct {
 	node    *node
-	version uint32
+	version uint64
 	session int
 }
 
@@ -168,7 +168,7 @@ func (tr *trial) lead() {
 	tr.m, tr.j = m, &lossyJournal{Journal: memjournal.Open(tr.h, m), spare: -1}
 	tr.e, err = NewEvaluator(tr.h, m, tr.j, nil)
 	tr.must(err)
-	tr.must(tr.e.Bootstrap(background, "root", "root", "m1", "a:1"))
+	tr.must(bootstrapWithoutSkipping(tr.e, "a:1"))
 	tr.j.dieAfter(20+tr.rng.IntN(200), tr.rng.IntN(2) == 0)
 }
 

@@ -26,8 +26,8 @@ type node struct {
 	mode     uint32
 	owner    string
 	group    string
-	version  uint32 // the readable version
-	last     uint32
+	version  uint64 // the readable version
+	last     uint64
 	writing  bool
 	length   int64
 	deleted  bool
@@ -35,7 +35,7 @@ type node struct {
 
 type writeKey struct {
 	node    *node
-	version uint32
+	version uint64
 }
 
 type write struct{ session int }
@@ -148,7 +148,7 @@ func (m *model) mkdir(user string, p dfs.Path, mode uint32, recursive bool) dfs.
 	return kind
 }
 
-func (m *model) create(user string, session int, p dfs.Path, overwrite, recursive bool) (*node, uint32, dfs.Kind) {
+func (m *model) create(user string, session int, p dfs.Path, overwrite, recursive bool) (*node, uint64, dfs.Kind) {
 	if p.IsRoot() {
 		return nil, 0, dfs.IsDirectory
 	}
@@ -181,7 +181,7 @@ func (m *model) create(user string, session int, p dfs.Path, overwrite, recursiv
 }
 
 // checkEndWrite checks that user and session may complete or abandon a version.
-func (m *model) checkEndWrite(user string, session int, n *node, version uint32) dfs.Kind {
+func (m *model) checkEndWrite(user string, session int, n *node, version uint64) dfs.Kind {
 	w := m.writes[writeKey{n, version}]
 	switch {
 	case w == nil:
@@ -194,7 +194,7 @@ func (m *model) checkEndWrite(user string, session int, n *node, version uint32)
 	return 0
 }
 
-func (m *model) complete(user string, session int, n *node, version uint32, length int64) dfs.Kind {
+func (m *model) complete(user string, session int, n *node, version uint64, length int64) dfs.Kind {
 	if kind := m.checkEndWrite(user, session, n, version); kind != 0 {
 		return kind
 	}
@@ -205,7 +205,7 @@ func (m *model) complete(user string, session int, n *node, version uint32, leng
 	return 0
 }
 
-func (m *model) abandon(user string, session int, n *node, version uint32) dfs.Kind {
+func (m *model) abandon(user string, session int, n *node, version uint64) dfs.Kind {
 	if kind := m.checkEndWrite(user, session, n, version); kind != 0 {
 		return kind
 	}
@@ -213,7 +213,7 @@ func (m *model) abandon(user string, session int, n *node, version uint32) dfs.K
 	return 0
 }
 
-func (m *model) endWrite(n *node, version uint32) {
+func (m *model) endWrite(n *node, version uint64) {
 	delete(m.writes, writeKey{n, version})
 	n.writing = false
 	if n.version == 0 {

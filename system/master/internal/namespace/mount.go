@@ -345,9 +345,3 @@ func ModesOf(m *mounttable.Mount) ufs.Modes {
 	modes, _ := ufs.ParseModes(options) // They were checked when the store was mounted.
 	return modes
 }
-
-// modesAt returns ModesOf the mount that holds p.
-func (t *txn) modesAt(p dfs.Path) ufs.Modes {
-	m, _ := t.e.m.Mounts().Resolve(p)
-	return ModesOf(m)
-}

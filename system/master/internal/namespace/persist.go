@@ -124,14 +124,14 @@ func (e *Evaluator) RequestPersist(ctx context.Context, r Request, p dfs.Path) (
 
 // CheckPersisted returns the file at p if it has the given ID and version, and Stale otherwise. It
 // checks no permissions.
-func (e *Evaluator) CheckPersisted(p dfs.Path, id dfs.InodeID, version uint32) (*inodestore.Inode, error) {
+func (e *Evaluator) CheckPersisted(p dfs.Path, id dfs.InodeID, version uint64) (*inodestore.Inode, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.persisting(p, id, version)
 }
 
 // persisting is CheckPersisted for a caller that holds e.mu.
-func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*inodestore.Inode, error) {
+func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint64) (*inodestore.Inode, error) {
 	f, err := lookup(e.view, &Request{Superuser: "root", Identity: dfs.Identity{User: "root"}}, p)
 	switch {
 	case err != nil && !dfs.IsKind(err, dfs.NotFound) && !dfs.IsKind(err, dfs.NotDirectory):
@@ -146,7 +146,7 @@ func (e *Evaluator) persisting(p dfs.Path, id dfs.InodeID, version uint32) (*ino
 // that is applied. The caller holds lock on p. It returns Stale if the file was moved, removed or
 // overwritten. It is idempotent and checks no permissions.
 func (e *Evaluator) SetPersisted(
-	ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, version uint32, stored ufs.Entry,
+	ctx context.Context, lock *PathLock, p dfs.Path, id dfs.InodeID, version uint64, stored ufs.Entry,
 ) error {
 	t, err := e.do(ctx, Request{Superuser: "", Lock: lock, Identity: dfs.Identity{User: "root"}}, []dfs.Path{p}, func(
 		t *txn,

@@ -5,22 +5,38 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // PinChange says which version of a file was pinned before a mutation, and which is pinned after
 // it. The version 0 stands for none.
 type PinChange struct {
 	Inode         dfs.InodeID
-	Before, After uint32
+	Before, After uint64
 }
 
 // OnPinChange sets a callback for files that are pinned or unpinned, or that get a new version
 // while they are pinned. It must be called before the first mutation.
 func (e *Evaluator) OnPinChange(f func(PinChange)) { e.onPinChange = f }
 
-// pinnedVersion returns the version of n that workers must not evict, or 0.
-func pinnedVersion(n *inodestore.Inode) uint32 {
-	if !n.Pinned || n.IsDir() {
+// CacheKey returns the key under which the current content of the file n is cached.
+func CacheKey(n *inodestore.Inode) dfs.FileVersion {
+	if sharesKey(n) {
+		return snapshot.DeriveKey(n.HashScope, uint64(n.Length), n.Fingerprint)
+	}
+	return dfs.FileVersion{Inode: n.ID, Version: n.Version}
+}
+
+// sharesKey reports whether n is cached under the hash of its content. A file with replication
+// bounds is not, because the leader tracks replicas by inode.
+func sharesKey(n *inodestore.Inode) bool {
+	return n.HashScope != 0 && n.Fingerprint != "" && !replicated(n)
+}
+
+// pinnedVersion returns the version of n that workers must not evict, or 0. It ignores the pin of a
+// shared key.
+func pinnedVersion(n *inodestore.Inode) uint64 {
+	if !n.Pinned || n.IsDir() || sharesKey(n) {
 		return 0
 	}
 	return n.Version
@@ -30,7 +46,7 @@ func pinnedVersion(n *inodestore.Inode) uint32 {
 func (t *txn) reindexPin(before, n *inodestore.Inode) {
 	change := PinChange{Inode: n.ID, Before: pinnedVersion(before), After: pinnedVersion(n)}
 	if change.After != 0 {
-		t.putRecord(inodestore.TablePin, idKey(uint64(n.ID)), idKey(uint64(change.After)))
+		t.putRecord(inodestore.TablePin, idKey(uint64(n.ID)), idKey(change.After))
 	} else if change.Before != 0 {
 		t.deleteRecord(inodestore.TablePin, idKey(uint64(n.ID)))
 	}
@@ -38,13 +54,41 @@ func (t *txn) reindexPin(before, n *inodestore.Inode) {
 	if f := t.e.onPinChange; f != nil && change.Before != change.After {
 		t.then(func() { f(change) })
 	}
+
+	if before.Pinned != n.Pinned || CacheKey(before) != CacheKey(n) {
+		t.setSharedPin(before, false)
+		t.setSharedPin(n, true)
+	}
+}
+
+// setSharedPin adds or deletes the record in TableSharedPin of a pinned file with a shared key. It
+// does nothing for other files.
+func (t *txn) setSharedPin(n *inodestore.Inode, pinned bool) {
+	if !n.Pinned || !sharesKey(n) {
+		return
+	}
+
+	key := CacheKey(n)
+	change := PinChange{Inode: key.Inode}
+	record, _ := pinKeys(treeID(n.ID), key)
+	if pinned {
+		change.After = key.Version
+		t.putRecord(inodestore.TableSharedPin, record, []byte{})
+	} else {
+		change.Before = key.Version
+		t.deleteRecord(inodestore.TableSharedPin, record)
+	}
+
+	if f := t.e.onPinChange; f != nil {
+		t.then(func() { f(change) })
+	}
 }
 
 // PinnedAmong returns the versions of those of the files that are pinned. See ListedAmong.
-func (m *StateMachine) PinnedAmong(ids []dfs.InodeID) (map[dfs.InodeID]uint32, error) {
-	pinned := map[dfs.InodeID]uint32{}
+func (m *StateMachine) PinnedAmong(ids []dfs.InodeID) (map[dfs.InodeID]uint64, error) {
+	pinned := map[dfs.InodeID]uint64{}
 	err := m.ListedAmong(inodestore.TablePin, ids, func(id dfs.InodeID, value []byte) {
-		pinned[id] = uint32(keyID(value))
+		pinned[id] = keyID(value)
 	})
 	return pinned, err
 }

@@ -14,7 +14,6 @@ import (
 var (
 	metaPosition       = []byte("position")   // the epoch and sequence of the last entry
 	metaNextID         = []byte("next-inode") // all lower IDs are assigned or reserved
-	metaVersions       = []byte("versions")   // new file versions are above this; set after a restore
 	metaClusterVersion = []byte("cluster")    // the cluster Version
 	metaAddress        = "address/"           // followed by a member ID; the value is its client address
 )
@@ -54,7 +53,7 @@ func decodeLocation(b []byte) (location, error) {
 // where the file is. An inode in the tree has one exactly while its Writing flag is set.
 type openWrite struct {
 	location
-	version   uint32
+	version   uint64
 	session   dfs.SessionID
 	writeType dfs.WriteType
 	// atomic is the operation that began an atomic write. Such a write has no location, and is
@@ -68,7 +67,7 @@ type openWrite struct {
 // key returns the key of w, which is a write of the inode id.
 func (w openWrite) key(id dfs.InodeID) []byte {
 	if w.reserved {
-		return binary.BigEndian.AppendUint32(idKey(uint64(id)), w.version)
+		return binary.BigEndian.AppendUint64(idKey(uint64(id)), w.version)
 	}
 	return idKey(uint64(id))
 }
@@ -77,7 +76,7 @@ func (w openWrite) through() bool { return persistAfter(w.writeType) == dfs.Pers
 
 func (w openWrite) encode() []byte {
 	dst := make([]byte, 0, 12+len(w.name)) // enough for IDs of four bytes
-	dst = binary.AppendUvarint(dst, uint64(w.version))
+	dst = binary.AppendUvarint(dst, w.version)
 	dst = binary.AppendUvarint(dst, uint64(w.session))
 	dst = append(dst, byte(w.writeType))
 	dst = binary.AppendUvarint(dst, uint64(w.parent))
@@ -92,7 +91,7 @@ func (w openWrite) encode() []byte {
 func decodeOpenWrite(b []byte) (openWrite, error) {
 	d := decoder{b: b}
 	w := openWrite{
-		version: uint32(d.uvarint()), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte()),
+		version: d.uvarint(), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte()),
 	}
 	w.parent = dfs.InodeID(d.uvarint())
 	if w.parent != 0 {
@@ -125,7 +124,7 @@ func replicated(n *inodestore.Inode) bool {
 }
 
 // ReplicatedVersion returns the version of n to which replication bounds apply, or 0.
-func ReplicatedVersion(n *inodestore.Inode) uint32 {
+func ReplicatedVersion(n *inodestore.Inode) uint64 {
 	if !replicated(n) {
 		return 0
 	}

@@ -29,7 +29,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 		}
 
 		w := openWrite{
-			location: l, version: uint32(number()), session: dfs.SessionID(number()),
+			location: l, version: uint64(number()), session: dfs.SessionID(number()),
 			writeType: dfs.WriteType(r.IntN(4)),
 		}
 		b := w.encode()

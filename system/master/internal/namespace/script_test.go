@@ -102,7 +102,7 @@ func (s *script) lead() {
 		panic(err)
 	}
 
-	if err := s.e.Bootstrap(s.ctx(), "root", "root", "m1", "127.0.0.1:1"); err != nil {
+	if err := bootstrapWithoutSkipping(s.e, "127.0.0.1:1"); err != nil {
 		panic(err)
 	}
 }
@@ -273,7 +273,7 @@ func (s *script) create(p dfs.Path, args []string, opts map[string]string) (stri
 
 func (s *script) complete(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
 	op := &proto.CompleteFile{
-		Inode: uint64(number(opts, "inode")), Version: uint32(number(opts, "version")), Length: number(opts, "length"),
+		Inode: uint64(number(opts, "inode")), Version: uint64(number(opts, "version")), Length: number(opts, "length"),
 		Path: opts["path"],
 	}
 	r := committed(s.e, s.request(), dfs.InodeID(op.Inode), opts["fingerprint"])
@@ -282,7 +282,7 @@ func (s *script) complete(_ dfs.Path, _ []string, opts map[string]string) (strin
 }
 
 func (s *script) abandon(_ dfs.Path, _ []string, opts map[string]string) (string, error) {
-	op := &proto.AbandonFile{Inode: uint64(number(opts, "inode")), Version: uint32(number(opts, "version"))}
+	op := &proto.AbandonFile{Inode: uint64(number(opts, "inode")), Version: uint64(number(opts, "version"))}
 	_, err := s.wait(s.e.Abandon(s.ctx(), s.request(), op))
 	return "", err
 }
@@ -465,7 +465,7 @@ func (s *script) sync(p dfs.Path, args []string, _ map[string]string) (string, e
 }
 
 func (s *script) persisted(p dfs.Path, _ []string, opts map[string]string) (string, error) {
-	err := s.e.SetPersisted(s.ctx(), nil, p, dfs.InodeID(number(opts, "inode")), uint32(number(opts, "version")),
+	err := s.e.SetPersisted(s.ctx(), nil, p, dfs.InodeID(number(opts, "inode")), uint64(number(opts, "version")),
 		ufs.Entry{Fingerprint: opts["fingerprint"]})
 	return "", err
 }

@@ -59,7 +59,7 @@ func testSessionResultsModel(t *testing.T) {
 				}
 
 				a.results = append(a.results,
-					result{sequence, dfs.InodeID(rng.Uint32()), rng.Uint32(), int64(rng.IntN(9)) - 4})
+					result{sequence, dfs.InodeID(rng.Uint64()), rng.Uint64(), int64(rng.IntN(9)) - 4})
 				if rng.IntN(3) == 0 { // As in the evaluator, a request never acknowledges itself.
 					a.ackedBelow = max(a.ackedBelow, min(acked+uint64(rng.IntN(8)), sequence))
 				}

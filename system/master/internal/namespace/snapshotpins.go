@@ -28,7 +28,7 @@ const (
 
 const opPinSnapshot = "change pins in"
 
-// metaPinRecords is the key in TableMeta of the number of records in TableSnapshotPin.
+// metaPinRecords is the key in TableMeta of the number of records in TableSharedPin.
 var metaPinRecords = []byte("snapshot-pins")
 
 // treeID identifies a pinned tree of a dataset snapshot.
@@ -38,22 +38,22 @@ func treeIDOf(s *proto.DatasetSnapshot, tree string) treeID {
 	return treeID(snapshot.DeriveKey(s.Source.Id, 0, tree).Inode)
 }
 
-const versionKeyBytes = 12
+const versionKeyBytes = 16
 
 func versionKey(f dfs.FileVersion) []byte {
-	return binary.BigEndian.AppendUint32(idKey(uint64(f.Inode)), f.Version)
+	return binary.BigEndian.AppendUint64(idKey(uint64(f.Inode)), f.Version)
 }
 
-// pinKeys returns the keys of a pin record in TableSnapshotPin and in TablePinnedTree.
+// pinKeys returns the keys of a pin record in TableSharedPin and in TablePinnedTree.
 func pinKeys(tree treeID, f dfs.FileVersion) (byFile, byTree []byte) {
 	return append(versionKey(f), idKey(uint64(tree))...), append(idKey(uint64(tree)), versionKey(f)...)
 }
 
-// PinnedBySnapshot reports whether a dataset snapshot pins f, apart from the one with the ID
-// except. The version 0 stands for any. Like ListedAmong, it does not block Apply.
-func (m *StateMachine) PinnedBySnapshot(f dfs.FileVersion, except uint64) (pinned bool, err error) {
+// HasSharedPin reports whether f is pinned by a file with that shared key, or by a dataset
+// snapshot other than the one with the ID except. The version 0 stands for any. Like ListedAmong, it does not block Apply.
+func (m *StateMachine) HasSharedPin(f dfs.FileVersion, except uint64) (pinned bool, err error) {
 	trees := m.DatasetSnapshots().pinnedTrees
-	if len(trees) == 0 {
+	if len(trees) == 0 && f.Inode < snapshot.FirstDerivedID {
 		return false, nil
 	}
 
@@ -62,9 +62,10 @@ func (m *StateMachine) PinnedBySnapshot(f dfs.FileVersion, except uint64) (pinne
 		prefix = idKey(uint64(f.Inode))
 	}
 
-	err = m.store.Records(inodestore.TableSnapshotPin, prefix, nil, func(key, _ []byte) bool {
-		id, listed := trees[treeID(keyID(key[versionKeyBytes:]))]
-		pinned = listed && id != except
+	err = m.store.Records(inodestore.TableSharedPin, prefix, nil, func(key, _ []byte) bool {
+		holder := keyID(key[versionKeyBytes:])
+		id, listed := trees[treeID(holder)]
+		pinned = dfs.InodeID(holder) < snapshot.FirstDerivedID || (listed && id != except)
 		return !pinned
 	})
 	return pinned, err
@@ -78,7 +79,8 @@ func (e *Evaluator) CheckSnapshotCache(r Request, op string, in *proto.SnapshotF
 }
 
 // checkSnapshotCache requires write permission on the snapshot's directory, with whose files the
-// snapshot shares its cached data. Owning the snapshot is not enough, because any reader can.
+// snapshot shares its cached data. Owning the snapshot is not enough, because that outlasts the
+// permission.
 func (e *Evaluator) checkSnapshotCache(
 	r *Request, op string, in *proto.SnapshotFiles,
 ) (*proto.DatasetSnapshot, error) {
@@ -165,11 +167,11 @@ func (t *txn) setPinRecords(tree treeID, files []dfs.FileVersion, pinned bool) e
 			return err
 		case pinned && old == nil:
 			count++
-			t.putRecord(inodestore.TableSnapshotPin, byFile, []byte{})
+			t.putRecord(inodestore.TableSharedPin, byFile, []byte{})
 			t.putRecord(inodestore.TablePinnedTree, byTree, []byte{})
 		case !pinned && old != nil:
 			count--
-			t.deleteRecord(inodestore.TableSnapshotPin, byFile)
+			t.deleteRecord(inodestore.TableSharedPin, byFile)
 			t.deleteRecord(inodestore.TablePinnedTree, byTree)
 		}
 	}
@@ -237,7 +239,7 @@ func (m *StateMachine) pinRecordsFrom(from []byte, limit int) (tree treeID, file
 		}
 
 		tree = treeID(keyID(key))
-		f := dfs.FileVersion{Inode: dfs.InodeID(keyID(key[8:])), Version: binary.BigEndian.Uint32(key[16:])}
+		f := dfs.FileVersion{Inode: dfs.InodeID(keyID(key[8:])), Version: keyID(key[16:])}
 		files = append(files, f)
 		return len(files) < limit
 	})

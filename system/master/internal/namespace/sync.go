@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -270,7 +271,8 @@ func (t *txn) meetStoredDirectory(n, after *inodestore.Inode, entry *ufs.Entry) 
 // cached blocks of an earlier file at that path are never served for it. The transaction may still
 // modify the result.
 func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.Entry) *inodestore.Inode {
-	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, t.modesAt(dir), t.e.now()))
+	mount, _ := t.e.m.Mounts().Resolve(dir)
+	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, sourceOf(mount), t.e.now()))
 	n.Name = strings.Clone(n.Name) // The name may be part of a longer key.
 	t.putInode(n)
 	if entry.Dir {
@@ -281,9 +283,24 @@ func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.En
 	return n
 }
 
+// source has what the entries of an under store get from its mount.
+type source struct {
+	modes     ufs.Modes
+	hashScope uint64
+}
+
+// sourceOf accepts a nil mount.
+func sourceOf(m *mounttable.Mount) source {
+	s := source{modes: ModesOf(m)}
+	if m != nil {
+		s.hashScope = m.HashScope
+	}
+	return s
+}
+
 // fromStore returns the inode for an entry of the under store.
 func fromStore(
-	id dfs.InodeID, parent *inodestore.Inode, entry *ufs.Entry, modes ufs.Modes, now time.Time,
+	id dfs.InodeID, parent *inodestore.Inode, entry *ufs.Entry, from source, now time.Time,
 ) inodestore.Inode {
 	n := inodestore.Inode{ID: id, Parent: parent.ID, Name: entry.Name, ModTime: entry.ModTime, Persist: dfs.Persisted}
 	if n.ModTime.IsZero() {
@@ -294,7 +311,7 @@ func fromStore(
 		n.Type = dfs.TypeDirectory
 	}
 
-	setDiscoveredPermissions(&n, parent, entry, modes)
+	setDiscoveredPermissions(&n, parent, entry, from.modes)
 	if entry.Dir {
 		return n
 	}
@@ -305,6 +322,7 @@ func fromStore(
 
 	n.Length = max(entry.Size, 0)
 	n.Fingerprint = entry.Fingerprint
+	n.HashScope = from.hashScope
 	n.StorageClass = entry.StorageClass
 	n.BlockSize = dfs.DefaultBlockSizeBytes
 	for n.BlockSize < maxBlockSizeBytes && n.Length >= n.BlockSize*MaxFileBlocks {

@@ -28,7 +28,7 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	}
 
 	overridesAll := op.Force && r.Identity.Superuser(c.Superuser) // A snapshot may be another user's.
-	kept := c.Blocks.PinnedBySnapshot(blockmanager.FileVersion(n, n.Version)) && !overridesAll
+	kept := c.Blocks.HasSharedPin(namespace.CacheKey(n)) && !overridesAll
 	if kept || n.Persist != dfs.Persisted {
 		return &proto.Result{}, nil
 	}

@@ -36,7 +36,7 @@ func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 			return nil, err
 		}
 
-		file = blockmanager.FileVersion(n, n.Version)
+		file = namespace.CacheKey(n)
 		if total := blockmanager.BlockCount(n); count == 0 || uint64(op.First)+uint64(count) > uint64(total) {
 			count = total - min(op.First, total)
 		}
@@ -107,7 +107,7 @@ func (loc *locator) addStatus(s *proto.FileStatus) {
 	}
 
 	l := &blockmanager.Lookup{
-		File:  dfs.FileVersion{Inode: dfs.InodeID(s.Id), Version: s.Version},
+		File:  rpc.CacheKey(s),
 		Count: uint32(min((s.Length-1)/s.BlockSize+1, namespace.MaxFileBlocks)), Ranks: blockmanager.ReaderRanks,
 		AnyHolder: true,
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -126,6 +127,7 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 
 	if immutable, ok := ufs.As[ufs.Immutable](store); ok {
 		addOption(m, ufs.OptionCommit, immutable.Commit())
+		m.HashScope = uint64(snapshot.DeriveKey(0, 0, immutable.Repository()).Inode)
 		m.ReadOnly = true
 		setSyncInterval(m, m.SyncInterval)
 	}
@@ -237,6 +239,10 @@ func updateMount(
 		if _, err := inspectStore(ctx, c, &m); err != nil {
 			return nil, dfs.Errorf(dfs.KindOf(err), op, string(p), "the mount is unchanged: %v", err)
 		}
+	}
+	if m.HashScope != old.HashScope { // The new server could fill the cache of the old one's files.
+		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
+			"the mount of a commit keeps its server: unmount it, and mount it with the other endpoint")
 	}
 
 	out, err := c.Evaluator.UpdateMount(ctx, r, old, &m)

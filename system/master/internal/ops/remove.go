@@ -59,7 +59,7 @@ func removeThrough(
 }
 
 // onlyVersion makes r conditional on an inode and version, unless inode is 0.
-func onlyVersion(r *namespace.Request, inode uint64, version uint32) {
+func onlyVersion(r *namespace.Request, inode uint64, version uint64) {
 	if inode != 0 {
 		r.OnlyIf = func(n *inodestore.Inode) bool {
 			return uint64(n.ID) == inode && n.Version == version && !n.Writing

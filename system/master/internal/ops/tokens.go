@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -16,10 +17,11 @@ const opRenew = "renew block token"
 
 // refOf returns the FileRef that a client derives from s.
 func refOf(s *proto.FileStatus) *proto.FileRef {
+	key := rpc.CacheKey(s)
 	return &proto.FileRef{
-		Inode: s.Id, Version: s.Version, Length: s.Length, BlockSize: s.BlockSize, MountId: s.MountId,
-		UfsPath: s.UfsPath, Fingerprint: s.Fingerprint, Persisted: s.Persist == proto.PersistState(dfs.Persisted),
-		Pinned: s.Pinned,
+		Inode: uint64(key.Inode), Version: key.Version, Length: s.Length, BlockSize: s.BlockSize,
+		MountId: s.MountId, UfsPath: s.UfsPath, Fingerprint: s.Fingerprint,
+		Persisted: s.Persist == proto.PersistState(dfs.Persisted), Pinned: s.Pinned,
 	}
 }
 
@@ -78,9 +80,9 @@ func (v *view) checkReadable(f *proto.FileRef) error {
 		stored := now.Persisted && now.MountId == f.MountId && now.UfsPath == f.UfsPath &&
 			now.Fingerprint == f.Fingerprint
 		if f.Version == dfs.UncachedVersion && v.req.Principal().Has(security.Worker|security.Admin) {
-			now.Version = f.Version
+			now.Inode, now.Version = uint64(n.ID), f.Version
 		}
-		if now.Version == f.Version && now.Length == f.Length && now.BlockSize == f.BlockSize &&
+		if versionOf(now) == versionOf(f) && now.Length == f.Length && now.BlockSize == f.BlockSize &&
 			(stored || !f.Persisted) {
 			return nil
 		}
@@ -103,7 +105,7 @@ func (v *view) find(f *proto.FileRef) (*inodestore.Inode, dfs.Path, error) {
 	if err == nil {
 		n, err = v.state.Status(v.reader, v.req, p)
 	}
-	if understore.IsAbsent(err) || (err == nil && uint64(n.ID) != f.Inode) {
+	if understore.IsAbsent(err) || (err == nil && uint64(n.ID) != f.Inode && namespace.CacheKey(n) != versionOf(f)) {
 		return nil, "", nil
 	}
 	return n, p, err
@@ -124,7 +126,7 @@ func (v *view) renewWrite(h *proto.WriteHeader) ([]byte, error) {
 }
 
 // openWrite returns the inode and the status of a version that the caller is writing.
-func (v *view) openWrite(inode uint64, version uint32) (*inodestore.Inode, *proto.FileStatus, error) {
+func (v *view) openWrite(inode uint64, version uint64) (*inodestore.Inode, *proto.FileStatus, error) {
 	n, p, writer, err := v.state.OpenWriteOf(v.reader, dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version})
 	if err != nil {
 		return nil, nil, err

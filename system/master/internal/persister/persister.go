@@ -56,7 +56,7 @@ type Persister struct {
 
 // attempt is the state of persisting one file version.
 type attempt struct {
-	version   uint32
+	version   uint64
 	length    int64
 	mount     dfs.MountID
 	worker    dfs.WorkerID // the worker that is writing the file, or "" between attempts

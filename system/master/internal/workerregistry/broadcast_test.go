@@ -18,7 +18,7 @@ func TestBroadcast(t *testing.T) {
 	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)}
 
 	nth := func(i int) (proto.WorkerCommand_Action, dfs.FileVersion) {
-		f := dfs.FileVersion{Inode: 1<<40 + dfs.InodeID(i^5), Version: uint32(i % 3)}
+		f := dfs.FileVersion{Inode: 1<<40 + dfs.InodeID(i^5), Version: uint64(i % 3)}
 		if i%1000 == 7 {
 			return proto.WorkerCommand_UNPIN, f
 		}

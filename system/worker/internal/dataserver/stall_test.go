@@ -50,7 +50,7 @@ func testClientsThatReadNothing(t *testing.T) {
 	server := dataserver.New(h, dataserver.Config{Store: store, Fetcher: fetcher, Mount: mount})
 	content := workertest.Content(1, size)
 	e := ufstest.Put(t.Context(), t, under, "dir/1", content)
-	ref := func(version uint32) *proto.FileRef {
+	ref := func(version uint64) *proto.FileRef {
 		r := file(1, size)
 		r.Version = version
 		r.Persisted = true
@@ -62,7 +62,7 @@ func testClientsThatReadNothing(t *testing.T) {
 	register := func(s host.Server) { proto.RegisterDataServer(s, server) }
 	other := workertest.Serve(t, host.NewReal(), register)
 
-	stream := func(version uint32) func() ([]byte, error) {
+	stream := func(version uint64) func() ([]byte, error) {
 		c := workertest.Serve(t, host.NewReal(), register)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		t.Cleanup(cancel)
@@ -87,7 +87,7 @@ func testClientsThatReadNothing(t *testing.T) {
 	}
 
 	var rest []func() ([]byte, error)
-	for version := range uint32(stalled) {
+	for version := range uint64(stalled) {
 		rest = append(rest, stream(version+1))
 	}
 

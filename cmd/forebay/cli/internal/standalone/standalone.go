@@ -226,6 +226,10 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 	}
 
 	id := accessID(access, m.Options, s.cfg.AllowOther)
+	if s.snapshot != nil {
+		id += access.Commit // A dataset snapshot keeps its store mounted.
+	}
+
 	record.Principals = map[string]string{s.store.URI: access.Principal}
 	if s.snapshot != nil && s.snapshot.separate {
 		id += "; " + accessID(s.snapshot.access, nil, false)
@@ -370,9 +374,6 @@ func accessID(access drivers.Access, mountOptions map[string]string, allowOther 
 	if access.Public {
 		id = "no credentials"
 	}
-	if access.Commit != "" {
-		id += ", commit " + access.Commit
-	}
 	if allowOther && !access.POSIX {
 		id += ", shared" // Modes that only the cache holds must never decide about access.
 	}
@@ -397,6 +398,9 @@ func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 	if i < 0 {
 		return a.Mount(ctx, m)
 	}
+	if mounts[i].Options[ufs.OptionCommit] != s.store.Options[ufs.OptionCommit] && m.Path.IsRoot() {
+		return s.replaceCommit(ctx, m)
+	}
 
 	if m.ReadOnly {
 		// Files that an earlier run left pending could not be uploaded afterwards.
@@ -413,6 +417,32 @@ func (s *Store) attach(ctx context.Context, m admin.Mount) error {
 		}
 	}
 	return a.UpdateMount(ctx, m.Path, updateTo(m, mounts[i]))
+}
+
+// replaceCommit mounts m in the place of another commit of its repository. The cached data stays,
+// and serves the files that have not changed.
+func (s *Store) replaceCommit(ctx context.Context, m admin.Mount) error {
+	var names []string
+	for entry, err := range s.client.List(ctx, string(m.Path), client.WithoutSync()) {
+		if err != nil {
+			return err
+		}
+		names = append(names, string(entry.Path))
+	}
+
+	// The root can be unmounted only while it is empty.
+	forget := client.RemoveOptions{Recursive: true, CacheOnly: true, DiscardSettings: true}
+	for _, name := range names {
+		if err := s.client.Remove(ctx, name, forget); err != nil {
+			return err
+		}
+	}
+
+	a := admin.For(s.client)
+	if err := a.Unmount(ctx, m.Path); err != nil {
+		return err
+	}
+	return a.Mount(ctx, m)
 }
 
 // updateTo returns the update that gives the under-store mount old the settings of m.
