@@ -1416,7 +1416,7 @@ func (x *HeldOrdersResponse) GetCursor() []byte {
 // HeldOrder is work from before a restore or recovery that waits for an operator's review.
 type HeldOrder struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`     // job, policy, persist or interrupted
+	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`     // job, policy, persist, interrupted or access
 	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`     // a job's ID, a policy's name, or a path
 	Detail        string                 `protobuf:"bytes,3,opt,name=detail,proto3" json:"detail,omitempty"` // what the order would do
 	Error         *Error                 `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`   // why it could not be released or discarded

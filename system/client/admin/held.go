@@ -11,7 +11,7 @@ import (
 
 // HeldOrder is work from before a restore or recovery that waits for an operator's review.
 type HeldOrder struct {
-	Kind   string `json:"kind"`            // job, policy, persist or interrupted
+	Kind   string `json:"kind"`            // job, policy, persist, interrupted or access
 	Name   string `json:"name"`            // a job's ID, a policy's name, or a path
 	Detail string `json:"detail"`          // what the order would do
 	Error  string `json:"error,omitempty"` // why it could not be released or discarded

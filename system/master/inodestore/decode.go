@@ -261,6 +261,7 @@ func (d *decoder) fields(n *Inode) {
 	n.Expected = d.principal(hasExpected, "")
 	n.PinnedByPolicy = d.mask&hasPinnedByPolicy != 0
 	n.PolicyReplicas = d.int32(hasPolicyReplicas)
+	n.Held = d.principal(hasHeld, "")
 }
 
 // internLimit is the maximum number of interned strings.

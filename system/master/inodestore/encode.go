@@ -63,6 +63,7 @@ const (
 	hasExpected                     // string
 	hasPinnedByPolicy               // flag only
 	hasPolicyReplicas               // varint
+	hasHeld                         // string
 	knownBits           = 1<<iota - 1
 )
 
@@ -146,6 +147,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasOwnMarker, n.OwnMarker)
 	set(hasMover, n.Mover != "")
 	set(hasExpected, n.Expected != "")
+	set(hasHeld, n.Held != "")
 	set(hasPinnedByPolicy, n.PinnedByPolicy)
 	set(hasPolicyReplicas, n.PolicyReplicas != 0)
 	set(hasXattr, len(n.Xattr) > 0)
@@ -266,6 +268,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasMover, n.Mover)
 	e.string(hasExpected, n.Expected)
 	e.int(hasPolicyReplicas, int64(n.PolicyReplicas))
+	e.string(hasHeld, n.Held)
 	return e.buf
 }
 

@@ -96,6 +96,9 @@ type Inode struct {
 	// Expected has the permissions of objects that failed operations may have left below this
 	// directory. Package namespace defines the encoding.
 	Expected string
+	// Held is set while the entry is closed after a restore, and has the permissions that a release
+	// gives it. Package namespace defines the encoding.
+	Held string
 	// StoredAttributes encodes the mode, owner and group last seen in the under store, if they
 	// differ from the inode's own. Package namespace defines the encoding.
 	// For a directory, it also has the ufs.Entry.DirectoryID.
@@ -129,8 +132,8 @@ const (
 	// TableMeta holds the journal position, the ID counters and the cluster ID.
 	TableMeta Table = 'm'
 	// TableLocation maps inode ID -> parent ID, name, so that an inode can be found by its ID. It
-	// covers every directory, and every file that is unpersisted or pinned, or has a minimum
-	// replication.
+	// covers every directory, and every file that is unpersisted, pinned or held, or has a
+	// minimum replication.
 	TableLocation Table = 'l'
 	// TableSession maps session ID [‖ first sequence] -> session, cached responses.
 	TableSession Table = 's'
@@ -150,6 +153,8 @@ const (
 	TableReplicas Table = 'r'
 	// TablePin maps the IDs of pinned files to their versions.
 	TablePin Table = 'P'
+	// TableHeld is the set of IDs of inodes in which Held is set.
+	TableHeld Table = 'H'
 	// TableJob maps job ID -> job, job ID ‖ task ID -> unfinished task, and 0 -> last job ID.
 	TableJob Table = 'j'
 	// TableDirs maps directory ID -> number of subdirectories.

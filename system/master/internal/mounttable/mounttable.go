@@ -30,10 +30,23 @@ type Mount struct {
 	// Unverified is set from a restore or recovery until all that the namespace knew about the
 	// store has been compared with it.
 	Unverified bool `json:",omitempty"`
+	// Hold is set while an object store is Unverified.
+	Hold Hold `json:",omitzero"`
 	// Frozen is set while a migration copies the last changes. The mount is then ReadOnly, and even
 	// the attributes that only the namespace keeps cannot be changed.
 	Frozen Freeze `json:",omitzero"`
 }
+
+// Hold says which of a store's entries may have lost their permissions in a restore or recovery.
+// The zero value covers none.
+type Hold struct {
+	FirstInode dfs.InodeID // the inodes with lower IDs were restored
+	Until      int64       // in Unix seconds; an object with a later time was written after the restore
+}
+
+// Covers reports whether the inode id was restored, and may lack entries or content that were
+// private.
+func (h Hold) Covers(id dfs.InodeID) bool { return id < h.FirstInode }
 
 // Freeze records why a mount is frozen. The zero value means that it is not.
 type Freeze struct {

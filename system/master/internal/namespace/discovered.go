@@ -16,7 +16,9 @@ import (
 // Discovered returns an inode with the permissions that the under-store entry e gets when it is
 // loaded into the directory parent. The result is for permission checks only.
 func Discovered(mount *mounttable.Mount, parent *inodestore.Inode, e ufs.Entry) *inodestore.Inode {
-	return new(fromStore(0, parent, &e, ModesOf(mount), e.ModTime))
+	n := new(fromStore(0, parent, &e, ModesOf(mount), e.ModTime))
+	holdIfUnknown(mount, parent, n, &e)
+	return n
 }
 
 // setDiscoveredPermissions sets the permissions of n, which is the new inode of the entry e.
@@ -167,7 +169,7 @@ func (e *Evaluator) YieldToStore(
 func (e *Evaluator) AdoptForeignDirectory(ctx context.Context, lock *PathLock, p dfs.Path, entry ufs.Entry) error {
 	return e.withEntry(ctx, lock, p, func(t *txn, f found) error {
 		if f.inode != nil && f.inode.IsDir() {
-			t.refresh(f.inode, entry)
+			t.refresh(f.inode, entry, p.Parent())
 		}
 		return nil
 	})

@@ -58,7 +58,7 @@ func (e *effect) size() int {
 
 	size += inodeOverheadBytes + len(n.Name) + len(n.Target) + len(n.Owner) + len(n.Group) +
 		len(n.Fingerprint) + len(n.StoredAttributes) + len(n.Replaces) + len(n.StorageClass) +
-		len(n.Writer) + len(n.Mover) + len(n.Expected)
+		len(n.Writer) + len(n.Mover) + len(n.Expected) + len(n.Held)
 	for name, value := range n.Xattr {
 		size += xattrOverheadBytes + len(name) + len(value)
 	}

@@ -298,10 +298,12 @@ func (e *Evaluator) AdoptDirectory(
 		after := *f.inode
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User,
 			groupOf(&r, f.parent), dfs.Persisted
+		after.Held = ""
 		inherit(&after, f.parent)
 		t.markIfDistinct(f.parent, &after, p)
 		keepStored(e.m.Mounts(), p, f.inode, &after)
 		t.putInode(&after)
+		t.reindexHeld(f.inode, &after)
 		out.Inode, t.result.inode = &after, after.ID
 		return nil
 	})

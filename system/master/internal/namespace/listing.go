@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -256,8 +257,8 @@ type NewTree struct {
 // Stage logs the descendants of new directories, waits until they are applied, and sets each
 // Listing.Staged. inodes is the number of the directories and all of their descendants. The caller
 // must call Discard afterwards, even if Stage fails.
-func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, modes ufs.Modes) error {
-	s := &staging{e: e, ctx: ctx, modes: modes, tableBytes: buggifySmallTable.Bound(e.h, maxTableBytes, 1)}
+func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mount *mounttable.Mount) error {
+	s := &staging{e: e, ctx: ctx, modes: ModesOf(mount), tableBytes: buggifySmallTable.Bound(e.h, maxTableBytes, 1)}
 	defer func() { _, _ = s.table.Finish() }() // Release the writer after an error.
 
 	_, err := e.do(ctx, Request{}, nil, func(t *txn) error {
@@ -272,6 +273,7 @@ func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mode
 	for _, tree := range trees {
 		root := new(inodestore.Inode)
 		s.describe(root, tree.Parent, tree.Entry, tree.Listing)
+		holdIfUnknown(mount, tree.Parent, root, tree.Entry)
 		tree.Listing.Staged = &Staged{
 			stagedDirectory: stagedDirectory{root: root, listing: tree.Listing}, parent: tree.Parent,
 		}
@@ -436,6 +438,7 @@ func (t *txn) attach(s *Staged) {
 	s.attached = true
 	t.seedUsage(s.root.ID, s.usage)
 	t.putInode(s.root)
+	t.reindexHeld(s.root, s.root)
 	t.effects = append(t.effects, s.records()...)
 	t.subdirs(s.root.Parent, 1)
 	t.deleteRecord(inodestore.TablePurgeQueue, idKey(uint64(s.root.ID)))

@@ -63,8 +63,7 @@ func lookup(t tree, r *Request, p dfs.Path) (found, error) {
 
 		if !allowed(r, f.inode, permExecute) {
 			return f, dfs.Errorf(dfs.PermissionDenied, "look up", string(p),
-				"user %q may not search directory %q (mode %04o, owner %s:%s)",
-				r.Identity.User, nameOf(f.inode), f.inode.Mode, f.inode.Owner, f.inode.Group)
+				"user %q may not search directory %q %s", r.Identity.User, nameOf(f.inode), explainDenial(f.inode))
 		}
 
 		f.parent, f.deepest = f.inode, f.inode

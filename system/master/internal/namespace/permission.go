@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"fmt"
 	"maps"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -66,8 +67,18 @@ func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.
 		permRead | permExecute: "list", permRead | permWrite: "read and write",
 		permRead | permWrite | permExecute: "list and change",
 	}
-	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q (mode %04o, owner %s:%s)",
-		r.Identity.User, descriptions[want], nameOf(n), n.Mode, n.Owner, n.Group)
+	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q %s",
+		r.Identity.User, descriptions[want], nameOf(n), explainDenial(n))
+}
+
+// explainDenial describes the permissions of n, with a remedy if Forebay itself has closed n.
+func explainDenial(n *inodestore.Inode) string {
+	text := fmt.Sprintf("(mode %04o, owner %s:%s)", n.Mode, n.Owner, n.Group)
+	if n.Held != "" {
+		text += ": it is held since the cluster was restored or recovered: ask an operator to review it with " +
+			"'forebay admin held ls'"
+	}
+	return text
 }
 
 // Permissions for CheckAccess. They can be combined.

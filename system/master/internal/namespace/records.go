@@ -115,7 +115,7 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 // first write has not completed is found through its record in TableOpenWrite, which saves one
 // record per create.
 func needsLocation(n *inodestore.Inode) bool {
-	return n.IsDir() || (n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || replicated(n)))
+	return n.IsDir() || (n.Version > 0 && (n.Persist != dfs.Persisted || n.Pinned || n.Held != "" || replicated(n)))
 }
 
 // replicated reports whether n is listed in TableReplicas, as a file with content and replication
@@ -137,10 +137,13 @@ func (t *txn) putLocation(n *inodestore.Inode) {
 	t.putRecord(inodestore.TableLocation, idKey(uint64(n.ID)), location{n.Parent, n.Name}.encode())
 }
 
-// reindex updates a file's records in TableLocation, TablePersist, TableReplicas and TablePin when
-// its inode changes from before to n. It does not handle renames, which use relocate.
+// reindex updates a file's records in TableLocation, TablePersist, TableReplicas, TablePin and
+// TableHeld when its inode changes from before to n. It does not handle renames, which use
+// relocate.
 func (t *txn) reindex(before, n *inodestore.Inode) {
 	t.reindexPin(before, n)
+	t.reindexHeld(before, n)
+
 	switch {
 	case n.Persist == dfs.ToBePersisted:
 		t.putRecord(inodestore.TablePersist, idKey(uint64(n.ID)), t.persistStamp(before, n))

@@ -146,6 +146,9 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if replicated(n) {
 		t.deleteRecord(inodestore.TableReplicas, key)
 	}
+	if n.Held != "" {
+		t.deleteRecord(inodestore.TableHeld, key)
+	}
 
 	if n.IsDir() {
 		t.putRecord(inodestore.TablePurgeQueue, key, []byte{})

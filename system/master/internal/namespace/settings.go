@@ -52,13 +52,15 @@ func copyPermissions(n, from *inodestore.Inode) {
 	n.Owner, n.Group = from.Owner, from.Group
 	n.Mode = from.Mode
 	n.Explicit = from.Explicit
+	n.Held = from.Held
 	n.StoreACL = from.StoreACL
 	putACL(n, dfs.ACLXattr, dfs.ACLIn(from.Xattr, dfs.ACLXattr))
 }
 
-// markExplicit records that someone has set the permissions of n.
+// markExplicit records that someone has set the permissions of n, which ends a hold.
 func markExplicit(n *inodestore.Inode) {
 	n.Explicit = true
+	n.Held = ""
 	n.Prunable = false
 }
 
@@ -191,6 +193,10 @@ func (e *Evaluator) ProtectRemains(ctx context.Context, lock *PathLock, p dfs.Pa
 		default:
 			return nil
 		}
+
+		held := *n
+		n.Held = "" // A release must not open it.
+		t.reindexHeld(&held, n)
 
 		n.Owner = "root"
 		chmod(n, 0o700)

@@ -127,7 +127,7 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 
 	sameType := !entry.Gone && n.IsDir() == entry.Dir && n.Target == entry.Symlink
 	if sameType && !replacedByExpected(parent, n, &entry.Entry) && !replacedInStore(n, entry.Entry) {
-		return t.refresh(n, entry.Entry), nil
+		return t.refresh(n, entry.Entry, dir), nil
 	}
 
 	t.drop(n)
@@ -200,11 +200,13 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 	return true, nil
 }
 
-// refresh updates n from entry and reports whether anything changed. A different fingerprint or
-// size creates a new version, unless the size is negative, which means that the content is unknown.
+// refresh updates n, which is in dir, from entry and reports whether anything changed. A different
+// fingerprint or size creates a new version, unless the size is negative, which means that the
+// content is unknown.
+//
 // If n is a directory that existed only in the namespace, refresh marks it as persisted but not
 // loaded, because another program may have added entries in the store.
-func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
+func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 	after := *n
 	changed := adoptAttributes(&after, entry)
 	if n.IsDir() && n.Persist != dfs.Persisted {
@@ -239,6 +241,11 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry) bool {
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
 	after.Xattr = withContentXattrs(after.Xattr, nil)
 
+	if n.Version <= t.e.versions { // Another file may have taken the name after the backup.
+		mount, _ := t.e.m.Mounts().Resolve(dir)
+		holdIfUnknown(mount, n, &after, &entry)
+	}
+
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
 	t.reindex(n, &after)
 	return true
@@ -270,11 +277,17 @@ func (t *txn) meetStoredDirectory(n, after *inodestore.Inode, entry *ufs.Entry) 
 // cached blocks of an earlier file at that path are never served for it. The transaction may still
 // modify the result.
 func (t *txn) addFromStore(parent *inodestore.Inode, dir dfs.Path, entry *ufs.Entry) *inodestore.Inode {
-	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, t.modesAt(dir), t.e.now()))
+	mount, _ := t.e.m.Mounts().Resolve(dir)
+	n := new(fromStore(dfs.InodeID(t.newID()), parent, entry, ModesOf(mount), t.e.now()))
 	n.Name = strings.Clone(n.Name) // The name may be part of a longer key.
+	holdIfUnknown(mount, parent, n, entry)
+
 	t.putInode(n)
-	if entry.Dir {
+	t.reindexHeld(n, n)
+	if needsLocation(n) {
 		t.putLocation(n)
+	}
+	if entry.Dir {
 		t.startEmpty(n.ID)
 		t.subdirs(parent.ID, 1)
 	}

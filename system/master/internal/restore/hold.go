@@ -5,6 +5,7 @@
 // destroy newer data. The first leader calls Hold before it serves requests, and an operator then
 // releases or discards each order through a Review. The state's listings and fingerprints are out
 // of date too, so every under-store mount syncs until a Verifier has compared it with its store.
+// What a sync finds meanwhile in an object store may have been private, and is held too.
 package restore
 
 import (
@@ -44,9 +45,7 @@ func Hold(
 	}
 
 	for _, mount := range state.Mounts().All() {
-		unverified := *mount
-		unverified.Unverified = true
-		if _, err := e.UpdateMount(ctx, namespace.Request{}, mount, &unverified); err != nil {
+		if err := e.MarkRestored(ctx, mount); err != nil {
 			return err
 		}
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/jobmaster"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -21,7 +22,7 @@ import (
 )
 
 // kinds lists the kinds of held order. A cursor is an index into it, followed by a position.
-var kinds = []string{"job", "policy", "interrupted", "persist"}
+var kinds = []string{"job", "policy", "interrupted", "persist", "access"}
 
 const (
 	pageSize     = 256 // records that one page examines
@@ -123,6 +124,8 @@ func (r *Review) find(
 		return orders, "", err
 	case kind == "interrupted":
 		return r.findInterrupted(ctx, from)
+	case kind == "access":
+		return r.findEntries(ctx, from)
 	case action == proto.HeldOrdersRequest_DISCARD:
 		return r.findFiles(ctx, from, slowPageSize)
 	}
@@ -253,10 +256,65 @@ func (r *Review) adoptStored(ctx context.Context, f namespace.File) error {
 	return nil
 }
 
+func (r *Review) findEntries(ctx context.Context, from string) (orders []order, next string, err error) {
+	first, _ := strconv.ParseUint(from, 10, 64)
+	entries, err := r.State.HeldEntries(dfs.InodeID(first), pageSize+1)
+	if len(entries) > pageSize {
+		next = fmt.Sprint(uint64(entries[pageSize].Inode.ID))
+		entries = entries[:pageSize]
+	}
+
+	for _, f := range entries {
+		what := "file"
+		if f.Inode.IsDir() {
+			what = "directory"
+		}
+		detail := fmt.Sprintf("open this %s, which may have been private, with %s",
+			what, namespace.DescribeHeld(f.Inode))
+
+		end := func(release bool) error {
+			if release {
+				if err := r.openTree(ctx, f); err != nil {
+					return err
+				}
+			}
+			_, err := r.Evaluator.EndHeldAccess(ctx, f.Inode.ID)
+			return err
+		}
+		orders = append(orders, order{string(f.Path), detail, end})
+	}
+	return orders, next, err
+}
+
+// openTree gives a held entry and its descendants their usual permissions.
+func (r *Review) openTree(ctx context.Context, top namespace.File) error {
+	return r.Walk(ctx, top.Path, func(p dfs.Path, n *inodestore.Inode) error {
+		if p == top.Path && n.ID != top.Inode.ID {
+			return dfs.Errorf(dfs.Stale, "release", string(p), "it was renamed meanwhile: try again")
+		}
+		if n.MountID != 0 {
+			return leadership.ErrSkip
+		}
+
+		_, err := r.Evaluator.OpenHeld(ctx, top.Inode.ID, namespace.File{Path: p, Inode: n})
+		if err != nil || !n.IsDir() {
+			return err
+		}
+		return r.Evaluator.AwaitApplied(ctx) // The walk must see all that was loaded while n was closed.
+	})
+}
+
 // Problems reports whether any order is held. If ctx ends, the next call continues the search.
 func (r *Review) Problems(ctx context.Context) []string {
 	if r.State.Identity().BaseVersion == 0 { // The cluster is in its first generation.
 		return nil
+	}
+
+	// Any sync can hold an entry, so the search below could have passed it.
+	if entries, err := r.State.HeldEntries(0, 1); err == nil && len(entries) > 0 {
+		return []string{fmt.Sprintf("entries that may have been private before a restore or recovery are closed to "+
+			"users, such as %s: review them and any held orders with 'forebay admin held ls', and release or "+
+			"discard them", entries[0].Path)}
 	}
 
 	for last := r.checked.Load(); last == nil || len(last.Cursor) > 0; last = r.checked.Load() {

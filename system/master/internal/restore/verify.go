@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 )
@@ -23,8 +24,9 @@ const (
 var errMoved = errors.New("directories were renamed meanwhile")
 
 // Verifier compares what the namespace knows about each unverified mount with its under store, and
-// then marks the mount as verified. It lists only directories that were listed before. A new leader
-// starts again.
+// then marks the mount as verified. It lists the directories that were listed before, and in an
+// object store all restored ones, which finds every entry that must be held. A new leader starts
+// again.
 type Verifier struct {
 	*leadership.Epoch
 	stores *understore.Manager
@@ -76,7 +78,7 @@ func (v *Verifier) verifyMount(id dfs.MountID) error {
 	if err != nil || root == nil {
 		return cmp.Or(err, errMoved)
 	}
-	if err := v.verifyTree(mount.Path, root); err != nil {
+	if err := v.verifyTree(mount.Hold, mount.Path, root); err != nil {
 		return err
 	}
 	if v.Evaluator.OldMoves() != moves { // The walk may have missed them.
@@ -85,17 +87,20 @@ func (v *Verifier) verifyMount(id dfs.MountID) error {
 
 	verified := *mount
 	verified.Unverified = false
+	verified.Hold = mounttable.Hold{}
 	_, err = v.Evaluator.UpdateMount(v.Ctx, namespace.Request{}, mount, &verified)
 	return err
 }
 
 // verifyTree compares n, which is at p, and its descendants in the same mount. It continues after
 // a descendant to which the store denies access, which may last forever, and then returns that.
-func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
+func (v *Verifier) verifyTree(hold mounttable.Hold, p dfs.Path, n *inodestore.Inode) error {
 	if err := v.sync(p, false); err != nil || !n.IsDir() {
 		return err
 	}
-	if n.Loaded {
+
+	listed := n.Loaded || hold.Covers(n.ID)
+	if listed {
 		if err := v.sync(p, true); err != nil {
 			return err
 		}
@@ -114,7 +119,7 @@ func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
 
 		for _, child := range page {
 			after = child.Name
-			err := v.verifyChild(p, n, child)
+			err := v.verifyChild(hold, p, listed, child)
 			if dfs.IsKind(err, dfs.PermissionDenied) {
 				denied = cmp.Or(denied, err)
 			} else if err != nil {
@@ -125,15 +130,15 @@ func (v *Verifier) verifyTree(p dfs.Path, n *inodestore.Inode) error {
 	return v.Ctx.Err()
 }
 
-// verifyChild compares whatever the listing of parent, which is at dir, has not covered.
-func (v *Verifier) verifyChild(dir dfs.Path, parent, child *inodestore.Inode) error {
+// verifyChild compares an entry of dir, as far as a listing of dir has not covered it.
+func (v *Verifier) verifyChild(hold mounttable.Hold, dir dfs.Path, listed bool, child *inodestore.Inode) error {
 	switch {
 	case namespace.Protected(child):
 		return v.verifyUnpersisted(dir.Join(child.Name), child)
-	case parent.Loaded && !child.IsDir():
+	case listed && !child.IsDir():
 		return nil
 	}
-	return v.verifyTree(dir.Join(child.Name), child)
+	return v.verifyTree(hold, dir.Join(child.Name), child)
 }
 
 // verifyUnpersisted holds n for review if it was unpersisted in the backup, and has been stored

@@ -246,9 +246,18 @@ func restoreBackup(con *console.Console, h host.Host, backup io.Reader, size int
 
 	con.Printf("master %s has the state at index %d: start it once all of its peers are restored\n", cfg.Master.ID,
 		index)
-	con.Printf("old jobs, policies and uploads will be held: see 'forebay admin held ls'\n")
-	con.Printf("credentials that were revoked after the backup will work again: repeat those revocations\n")
+	printUndone(con, "after the backup")
 	return nil
+}
+
+// printUndone says what the operator must review or repeat, because the changes from the given
+// period are lost.
+func printUndone(con *console.Console, period string) {
+	con.Printf("old jobs, policies and uploads will be held, and new entries of buckets closed to users: " +
+		"see 'forebay admin held ls'\n")
+	con.Printf("credentials that were revoked %s will work again: repeat those revocations\n", period)
+	con.Printf("changes of owners, modes, ACLs, mounts, quotas, pins, policies and dataset snapshots %s are "+
+		"undone: repeat those that restricted access before you admit users\n", period)
 }
 
 // isURI reports whether its argument is a URI rather than a local path.
@@ -361,7 +370,7 @@ available, or if a running master has a more recent journal.`,
 
 			con.Printf("master %s is now the only member of cluster %v, with all entries up to %d: start it\n",
 				id, r.Cluster, r.Index)
-			con.Printf("old jobs, policies and uploads will be held: see 'forebay admin held ls'\n")
+			printUndone(con, "after that entry")
 
 			if len(r.Removed) > 0 {
 				con.Printf("removed %s: start each with empty directories, and add it with 'forebay admin journal "+

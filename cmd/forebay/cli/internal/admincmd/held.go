@@ -27,21 +27,24 @@ func heldCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command
 	release := &cobra.Command{
 		Use: "release [KIND [NAME]]", Short: "Let held orders take effect",
 		Long: `Let held orders take effect. Jobs and policies act on the files that exist now, including
-those that were written after the backup.`,
+those that were written after the backup. An entry that was closed gets the permissions that 'held ls'
+shows, and the contents of a directory inherit them.`,
 		Example: "  forebay admin held release job 7\n  forebay admin held release --all",
 	}
 
 	discard := &cobra.Command{
 		Use: "discard [KIND [NAME]]", Short: "Drop held orders without changing an under store",
 		Long: `Cancel held jobs and remove held policies. A file that was waiting to be
-persisted gets the content that its under store has. If the store has none, it becomes cache-only.`,
+persisted gets the content that its under store has. If the store has none, it becomes cache-only.
+An entry that was closed stays so, until 'forebay fs chown' and 'forebay fs chmod' give it permissions.`,
 		Example: "  forebay admin held discard job 7\n  forebay admin held discard persist /results",
 	}
 
 	return cmdline.Group(&cobra.Command{
 		Use: "held", Short: "Review the orders that a restore or recovery has held",
-		Long: `A restored or recovered cluster does not act on old orders until they are released. KIND is
-job, policy, persist or interrupted. NAME is a job's ID, a policy's name, or a file or directory.`,
+		Long: `A restored or recovered cluster does not act on old orders until they are released. It also
+closes the entries of buckets that its metadata lacks, because they may have been private. KIND is job,
+policy, persist, interrupted or access. NAME is a job's ID, a policy's name, or a file or directory.`,
 	},
 		withHeldAction(con, dialer, list, pb.HeldOrdersRequest_LIST),
 		withHeldAction(con, dialer, release, pb.HeldOrdersRequest_RELEASE),
