@@ -50,7 +50,7 @@ func restoredBucket(t *testing.T) (b *testCluster, bucket *store.Store, restore 
 			b.client.WriteFile(ctx, "/m/team/file", data, client.WithMode(0o600)),
 			b.client.Remove(ctx, "/m/team/replaced", client.RemoveOptions{}),
 			b.client.WriteFile(ctx, "/m/team/replaced", []byte("secret"), client.WithMode(0o600)),
-			b.client.Rename(ctx, "/m/old", "/m/renamed", client.RenameOptions{}),
+			b.client.Rename(ctx, "/m/old", "/m/renamed"),
 			b.client.Mkdir(ctx, "/m/top", client.WithMode(0o700)),
 			b.client.WriteFile(ctx, "/m/top/f", data))
 	})
@@ -78,6 +78,7 @@ func TestRestoreHoldsAccess(t *testing.T) {
 	restore()
 	b.c.CrashMaster(0)
 	b.restart(0)
+	b.advance(10 * time.Second)
 
 	held := b.heldOrders(proto.HeldOrdersRequest_LIST, "", "")
 	b.wantHeld(held...)

@@ -185,10 +185,11 @@ func allowedStores(cfg *config.Config) drivers.AllowList {
 }
 
 // rootOptions returns the options of the root under store. It cannot be given credentials, so
-// configuring it implies the use of the servers' own.
+// configuring it implies the use of the servers' own. It also implies modes, because a private root
+// would close all other mounts too.
 func rootOptions(uri string) map[string]string {
 	if drivers.UsesServerCredentials(uri, nil) {
-		return map[string]string{ufs.OptionServerAuth: "true"}
+		return map[string]string{ufs.OptionServerAuth: "true", ufs.OptionFileMode: "644"}
 	}
 	return nil
 }

@@ -439,6 +439,78 @@ func testHungStore(t *testing.T) {
 	poll(t, "the change is visible", func() bool { return s.ok("fs", "cat", "/b/dir/f") == "changed" })
 }
 
+// TestStoredCredentialsStay checks that no update sends stored credentials anywhere else.
+func TestStoredCredentialsStay(t *testing.T) { testenv.Virtual(t, testStoredCredentialsStay) }
+
+func testStoredCredentialsStay(t *testing.T) {
+	server, other := s3fake.Start(t), s3fake.Start(t)
+	var requests atomic.Int64
+	other.Fail(func(*http.Request) *s3fake.Failure {
+		requests.Add(1)
+		return nil
+	})
+
+	s := newShell(t)
+	s.mountBucket("/b", "s3://bucket", server.Options(), "-O", "session_token=stored")
+
+	const update = "fs mount update AT --accept-store "
+	const keys = " -O access_key=key -O secret_key=secret"
+	s.play("/b", "", []step{
+		{line: update + "-O endpoint=" + other.URL, code: 5, errs: "access_key, secret_key, session_token"},
+		{line: update + "-O endpoint=" + other.URL + keys, code: 5, errs: "unset session_token"},
+		{line: update + "-O role_arn=r -O sts_endpoint=" + other.URL, code: 5, errs: "stored credentials"},
+		{line: update + "-O region=elsewhere", code: 5, errs: "stored credentials"},
+		{line: update + "-O insecure=true", code: 5, errs: "stored credentials"},
+		{line: update + "--unset endpoint", code: 5, errs: "stored credentials"},
+		{line: update + "-O max_requests=100 --unset part_size"},
+	})
+	if n := requests.Load(); n > 0 {
+		t.Errorf("the other server got %d requests", n)
+	}
+
+	s.ok(strings.Fields("fs mount update /b --accept-store --unset session_token -O endpoint=" + other.URL + keys)...)
+}
+
+// TestPrivateMount checks that a bucket with credentials is closed to other users until it is given
+// modes, and that this opens even what has been loaded.
+func TestPrivateMount(t *testing.T) { testenv.Virtual(t, testPrivateMount) }
+
+func testPrivateMount(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("d/f", "f")
+	s := newShell(t)
+
+	mount := "fs mount AT s3://bucket -O path_style=true -O endpoint=" + server.URL
+	const keys = " -O access_key=key -O secret_key=secret"
+	readable := step{line: "--user ann fs cat AT/d/f", out: "f"}
+	denied := step{line: readable.line, code: 5, errs: "private until it is given modes"}
+
+	for i, open := range []string{"fs chmod 755 AT", "fs chown ann AT", "fs mount update AT -O dir_mode=755"} {
+		s.play(fmt.Sprint("/b", i), "", []step{
+			{line: mount + keys, errs: "forebay fs chmod 755 AT"},
+			{line: "fs cat AT/d/f", out: "f"},
+			denied,
+			{line: "--user ann fs ls AT", code: 5, errs: denied.errs},
+			{line: open},
+			readable,
+		})
+	}
+
+	s.play("/narrow", "", []step{
+		{line: mount + keys, errs: "private"},
+		{line: "fs cat AT/d/f", out: "f"},
+		{line: "fs mount update AT -O file_mode=600"},
+		{line: readable.line, code: 5, errs: "may not search"},
+	})
+	s.play("/prepared", "", []step{{line: "fs mkdir --mode 777 AT"}, {line: mount + keys, errs: "private"}, denied})
+	s.play("/public", "", []step{{line: mount + " -O anonymous=true"}, readable})
+	s.ok(strings.Fields("fs mount update /public --unset anonymous" + keys)...)
+	s.play("/public", "", []step{denied})
+
+	s.mountBucket("/modes", "s3://bucket", server.Options(), "-O", "dir_mode=755")
+	s.play("/modes", "", []step{readable})
+}
+
 func TestMountUpdate(t *testing.T) { testenv.Virtual(t, testMountUpdate) }
 
 func testMountUpdate(t *testing.T) {

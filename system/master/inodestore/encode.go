@@ -64,6 +64,7 @@ const (
 	hasPinnedByPolicy               // flag only
 	hasPolicyReplicas               // varint
 	hasHeld                         // string
+	hasPrivate                      // flag only
 	knownBits           = 1<<iota - 1
 )
 
@@ -140,6 +141,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasStorageClass, n.StorageClass != "")
 	set(hasUnconfirmed, n.OverwriteUnconfirmed)
 	set(hasExplicit, n.Explicit)
+	set(hasPrivate, n.Private)
 	set(hasPrunable, n.Prunable)
 	set(hasEmptied, n.Emptied)
 	set(hasStoreACL, n.StoreACL)

@@ -84,6 +84,7 @@ type Inode struct {
 
 	Explicit  bool // someone has chosen the owner, mode or an ACL
 	StoreACL  bool // the ACLs are the under store's own
+	Private   bool // the mount point is closed because its store has credentials and has not been given modes
 	Prunable  bool // the directory stands for the prefix of a key
 	OwnMarker bool // Forebay has written the marker of this Prunable directory
 	Emptied   bool // Forebay has removed the last entry of this directory in an object store

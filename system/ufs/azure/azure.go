@@ -63,7 +63,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 		return nil, err
 	}
 
-	b.client, err = o.connect(name, b.transport)
+	b.client, err = o.connect(name, objectstore.SameOrigin{Transport: b.transport})
 	if err != nil {
 		return nil, err
 	}

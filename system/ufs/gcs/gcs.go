@@ -65,7 +65,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 		return nil, err
 	}
 
-	httpClient, err := b.authorize(noTranscodingTransport{b.transport})
+	httpClient, err := b.authorize(noTranscodingTransport{objectstore.SameOrigin{Transport: b.transport}})
 	if err != nil {
 		return nil, err
 	}

@@ -86,7 +86,7 @@ func (b *bucket) connect(ctx context.Context, o options) (err error) {
 	b.storage.Service = objectstore.ServiceName(objectstore.ServiceS3, b.endpoint)
 	b.storage.Bucket = b.name
 
-	b.options.Creds, err = o.credentials(ctx, b.transport)
+	b.options.Creds, err = o.credentials(ctx, objectstore.SameOrigin{Transport: b.transport})
 	if err != nil {
 		return err
 	}

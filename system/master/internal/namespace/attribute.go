@@ -35,6 +35,9 @@ func (e *Evaluator) SetAttribute(
 		}
 
 		chmod(n, mode)
+		if op.Mode != nil {
+			n.Private = false
+		}
 		if op.Mode != nil || op.Owner != nil || op.Group != nil {
 			markExplicit(n)
 		}

@@ -56,6 +56,10 @@ func setDiscoveredPermissions(n, parent *inodestore.Inode, e *ufs.Entry, modes u
 		inherit(n, parent)
 	default:
 		withheld := modes.Dir &^ parent.Mode & 0o077
+		if parent.Private {
+			withheld = 0
+		}
+
 		n.Mode = usual &^ withheld
 		if a := dfs.ACLIn(parent.Xattr, dfs.ACLXattr); a != nil {
 			putACL(n, dfs.ACLXattr, a.WithMode(n.Mode))

@@ -56,6 +56,11 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 			adoptAttributes(&point, *r.Stored)
 		}
 
+		if isPrivate(&m) {
+			point.Owner = r.Identity.User
+			makePrivate(&point)
+		}
+
 		point.Owner = cmp.Or(m.Options[ufs.OptionOwner], point.Owner)
 		point.Group = cmp.Or(m.Options[ufs.OptionGroup], point.Group)
 		if m.Options[ufs.OptionDirMode] != "" {
@@ -72,6 +77,41 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 		return nil
 	})
 	return out, err
+}
+
+// isPrivate reports whether the mount point of m is closed until it is given modes.
+func isPrivate(m *mounttable.Mount) bool { return !m.POSIX && ufs.IsPrivate(m.Options) }
+
+// makePrivate closes a mount point. The entries below it do not inherit that, so one chmod opens
+// the store.
+func makePrivate(point *inodestore.Inode) {
+	chmod(point, 0o700)
+	point.Private = true
+}
+
+// updatePrivacy closes the mount point of m if an update has made m private, unless someone has set
+// its permissions. It opens the mount point if the update has given m modes.
+func (t *txn) updatePrivacy(m *mounttable.Mount) error {
+	f, err := lookup(t.e.view, rootRequest(nil), m.Path)
+	if err != nil || f.inode == nil {
+		return err
+	}
+
+	point := *f.inode
+	switch {
+	case isPrivate(m) && !point.Explicit:
+		makePrivate(&point)
+	case point.Private && ufs.HasModes(m.Options):
+		modes := ModesOf(m)
+		unreadable := 0o044 &^ modes.File // The files that are loaded already have the default mode.
+		chmod(&point, modes.Dir&^(unreadable|unreadable>>2))
+		point.Private = false
+	default:
+		return nil
+	}
+
+	t.putInode(&point)
+	return nil
 }
 
 // checkMountPoint checks that an existing entry can become a mount point. The caller holds e.mu.
@@ -277,7 +317,10 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 				"it was changed or removed at the same time: try again")
 		}
 		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
-		return nil
+		if isPrivate(old) == isPrivate(updated) {
+			return nil
+		}
+		return t.updatePrivacy(updated)
 	})
 	return out, err
 }
@@ -332,6 +375,7 @@ func (t *txn) unmountPoint(n *inodestore.Inode) error {
 
 	root := *n
 	root.MountID, root.Loaded = 0, false
+	root.Private = false
 	t.putInode(&root)
 	return nil
 }

@@ -74,7 +74,11 @@ func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.
 // explainDenial describes the permissions of n, with a remedy if Forebay itself has closed n.
 func explainDenial(n *inodestore.Inode) string {
 	text := fmt.Sprintf("(mode %04o, owner %s:%s)", n.Mode, n.Owner, n.Group)
-	if n.Held != "" {
+	switch {
+	case n.Private:
+		text += ": its store was mounted with credentials, and is private until it is given modes: ask its owner " +
+			"to run 'forebay fs chmod' on it"
+	case n.Held != "":
 		text += ": it is held since the cluster was restored or recovered: ask an operator to review it with " +
 			"'forebay admin held ls'"
 	}
@@ -159,6 +163,7 @@ func changeACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) 
 	case op.Name == dfs.ACLXattr:
 		mode := n.Mode&^0o777 | a.Mode()
 		n.Mode = ModeAfter(r, n, &proto.SetAttribute{Mode: &mode})
+		n.Private = false
 	case !n.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, what, string(p), "only a directory can have a default ACL")
 	}

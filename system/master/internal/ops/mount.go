@@ -163,6 +163,22 @@ func checkImmutableUpdate(op string, old, updated *mounttable.Mount) error {
 	return nil
 }
 
+// checkCredentialsGiven returns PermissionDenied if the update u could send a stored credential
+// somewhere else than it was given for. Whatever its role, the caller must know the credential.
+func checkCredentialsGiven(old, updated *mounttable.Mount, u *proto.MountUpdate) error {
+	changed := ufs.Redirecting(old.Options, updated.Options)
+	stored := slices.DeleteFunc(ufs.Credentials(updated.Options), func(name string) bool {
+		_, given := u.SetOptions[name]
+		return given
+	})
+
+	if changed == "" || len(stored) == 0 {
+		return nil
+	}
+	return dfs.Errorf(dfs.PermissionDenied, "", "", "the option %s may change where the stored credentials are "+
+		"sent: give or unset %s in the same update", changed, strings.Join(stored, ", "))
+}
+
 // updateMount changes the settings of the mount at p in place, keeping its metadata and cached
 // data. If the update changes how the store is opened, the store must work with the new settings.
 func updateMount(
@@ -209,6 +225,10 @@ func updateMount(
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 			"another endpoint may be another store, and files that it "+
 				"lacks would leave the namespace: add --accept-store if you are sure")
+	}
+
+	if err := checkCredentialsGiven(old, &m, u); err != nil {
+		return nil, dfs.Wrap(err, op, string(p))
 	}
 
 	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup} {

@@ -182,7 +182,7 @@ into this machine's master.journal.dir and master.metadata.dir, which must be em
 
 Run it with the same backup on each master in master.peers, and then start the masters. They wait
 until every one of them has been restored. They need the secrets.key of the original masters.
-Credentials that were revoked after the backup work again, so repeat those revocations.`,
+Later changes of permissions and revocations of credentials are undone, so repeat them.`,
 		Example: "  forebay admin restore /backup/forebay.backup --config /etc/forebay/forebay.yaml && systemctl " +
 			"start forebay-master",
 		RunE: func(cmd *cobra.Command, args []string) error {

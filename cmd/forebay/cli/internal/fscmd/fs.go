@@ -45,7 +45,7 @@ and preserved in JSON.`,
 	fs.AddCommand(getACLCommand(con, dialer), setACLCommand(con, dialer))
 	fs.AddCommand(freeCommand(con, dialer, h), loadCommand(con, dialer, h), prefetchCommand(con, dialer),
 		persistCommand(con, dialer, h), replicationCommand(con, dialer, h))
-	fs.AddCommand(mountCommand(dialer), migrateCommand(con, dialer, h), unmountCommand(dialer),
+	fs.AddCommand(mountCommand(con, dialer), migrateCommand(con, dialer, h), unmountCommand(dialer),
 		mountsCommand(con, dialer))
 	return fs
 }

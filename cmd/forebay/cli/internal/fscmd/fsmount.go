@@ -18,7 +18,7 @@ import (
 
 // mountCommand returns the fs mount command. It does not validate -O options; the under-store
 // driver does.
-func mountCommand(dialer *connection.Dialer) *cobra.Command {
+func mountCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
 	var m admin.Mount
 	var options []string
 	cmd := &cobra.Command{
@@ -31,6 +31,9 @@ them. An option NAME_file or NAME_env takes its value from a file or variable on
 
 URI may also be hf://[datasets/]ORG/NAME[@REVISION], a repository on the Hugging Face hub. It is
 read-only, and keeps the commit that the revision has now. 'forebay fs mounts' shows that commit.
+
+A bucket or repository that is mounted with credentials is private to you, until 'forebay fs chmod' or
+the options dir_mode and file_mode give it modes.
 
 Changes that other programs make in the under store become visible within the --sync interval.
 To access Forebay as a local file system, use 'forebay mount' instead.`,
@@ -68,7 +71,17 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 		if err != nil {
 			return err
 		}
-		return admin.For(c).Mount(ctx, m)
+		if err := admin.For(c).Mount(ctx, m); err != nil {
+			return err
+		}
+
+		scheme, _, _ := ufs.SplitURI(m.URI)
+		hasOwnModes := scheme == "file" || scheme == "hdfs"
+		if !hasOwnModes && ufs.IsPrivate(m.Options) && !con.Quiet && !con.AsJSON() {
+			fmt.Fprintf(con.Err, "forebay: %[1]s is private to its owner, because it has credentials and no modes: "+
+				"to let all users read it, run 'forebay fs chmod 755 %[1]s'\n", console.Escape(string(m.Path)))
+		}
+		return nil
 	})
 	return cmd
 }
@@ -82,7 +95,10 @@ func mountUpdateCommand(dialer *connection.Dialer) *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		Long: `Change the settings of an under store that was mounted with 'forebay fs mount', without losing its
 cached metadata and data. Settings that you do not specify stay as they are. New options are first
-tested against the under store; if they do not work, nothing changes.`,
+tested against the under store; if they do not work, nothing changes.
+
+An update that may change where the credentials are sent, such as a new endpoint, region or CA, must
+give all of them again.`,
 		Example: "  forebay fs mount update -O @new.keys /bucket   # rotate credentials\n" +
 			"  forebay fs mount update --sync never /imagenet\n" +
 			"  forebay fs mount update --accept-store /nfs   # the share was replaced on purpose",

@@ -134,7 +134,7 @@ func digestOf(s *proto.DatasetSnapshot) []byte { return s.GetSource().GetRoot().
 func (s *Store) attachSnapshot(ctx context.Context, m admin.Mount) error {
 	m.Path = dataDir
 	m.ReadOnly = true
-	if err := s.attach(ctx, m); err != nil {
+	if err := s.attach(ctx, m, s.Dir.Record.POSIX); err != nil {
 		return err
 	}
 
@@ -150,7 +150,7 @@ func (s *Store) attachSnapshot(ctx context.Context, m admin.Mount) error {
 		m.Path = repositoryDir
 		m.URI = s.snapshot.repository.URI
 		m.Options, _ = splitOptions(nil)
-		if err := s.attach(ctx, m); err != nil {
+		if err := s.attach(ctx, m, s.snapshot.access.POSIX); err != nil {
 			return err
 		}
 	}

@@ -264,7 +264,7 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 	if s.snapshot != nil {
 		return s.attachSnapshot(ctx, m)
 	}
-	if err := s.attach(ctx, m); err != nil {
+	if err := s.attach(ctx, m, access.POSIX); err != nil {
 		return err
 	}
 	return s.prepareForOutage(ctx)
@@ -385,8 +385,14 @@ func accessID(access drivers.Access, mountOptions map[string]string, allowOther 
 	return id
 }
 
-// attach adds the under-store mount m, or gives its settings to the one that is there.
-func (s *Store) attach(ctx context.Context, m admin.Mount) error {
+// attach adds the under-store mount m, or gives its settings to the one that is there. posix
+// says whether its store has modes.
+func (s *Store) attach(ctx context.Context, m admin.Mount, posix bool) error {
+	if !posix && !ufs.HasModes(m.Options) { // The store is not private, because AllowOther decides who may use it.
+		m.Options = maps.Clone(m.Options)
+		m.Options[ufs.OptionFileMode] = "644"
+	}
+
 	a := admin.For(s.client)
 	mounts, err := a.Mounts(ctx)
 	if err != nil {
