@@ -126,13 +126,27 @@ func TestRestoreHoldsAccess(t *testing.T) {
 // TestRestoreHoldsAccessUnverified checks the same while the leader cannot finish its comparison.
 func TestRestoreHoldsAccessUnverified(t *testing.T) {
 	b, bucket, restore := restoredBucket(t)
-	bucket.Break("old", dfs.Corrupted)
+	for i := range 5000 { // enough for a bulk import
+		if err := bucket.Put(fmt.Sprint("team/large/", i), content.Of("/x", 1), 1); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	bucket.Break("", dfs.Corrupted) // The verification stops at the mount point.
 	restore()
-	b.wantReadable("eve", false, privateAfterBackup...)
+	b.step("load", func(ctx context.Context) error {
+		_, err := b.client.LoadMetadata(ctx, "/m/team", true)
+		return err
+	})
+	b.wantReadable("eve", false, "/m/team/run/sub/f", "/m/team/file", "/m/team/replaced", "/m/team/large/7")
 
 	b.advance(time.Hour)
 	if err := bucket.Put("team/later", content.Of("/x", 1), 1); err != nil {
 		t.Fatal(err)
 	}
 	b.wantReadable("eve", true, "/m/team/public", "/m/team/later")
+
+	b.heldOrders(proto.HeldOrdersRequest_RELEASE, "access", "/m/team/large")
+	b.wantReadable("eve", true, "/m/team/large/7")
+	b.wantReadable("eve", false, "/m/team/file")
 }

@@ -253,7 +253,7 @@ func TestS3UnreadableDirectories(t *testing.T) {
 	f.ok(admin.For(f.root).Mount(f.ctx, admin.Mount{
 		Path: "/data/m", URI: "s3://remote", Shared: true, SyncInterval: time.Hour, Options: map[string]string{
 			"endpoint": proxy.URL, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
-			"path_style": "true", "region": remotestore.Region,
+			"path_style": "true", "region": remotestore.Region, "dir_mode": "755",
 		},
 	}))
 

@@ -509,6 +509,15 @@ func testPrivateMount(t *testing.T) {
 
 	s.mountBucket("/modes", "s3://bucket", server.Options(), "-O", "dir_mode=755")
 	s.play("/modes", "", []step{readable})
+
+	// A migration keeps the permissions, whether the new store has credentials or not.
+	anonymous := " s3://bucket/new -O anonymous=true -O path_style=true -O endpoint=" + s3fake.Start(t).URL
+	s.ok(strings.Fields("fs migrate /prepared" + anonymous)...)
+	s.play("/prepared", "", []step{{line: readable.line, code: 5, errs: "may not search"}})
+
+	withKeys := " s3://bucket/new -O path_style=true -O endpoint=" + s3fake.Start(t).URL + keys
+	s.ok(strings.Fields("fs migrate /modes" + withKeys)...)
+	s.play("/modes", "", []step{readable})
 }
 
 func TestMountUpdate(t *testing.T) { testenv.Virtual(t, testMountUpdate) }
@@ -536,7 +545,8 @@ func testMountUpdate(t *testing.T) {
 		{line: "admin doctor", code: 1, has: "access_key"},
 		{line: "fs mount update AT", code: exitUsage, errs: "at least one setting"},
 		{line: "fs mount update -O access_key=typo AT", code: 5, errs: "the mount is unchanged"},
-		{line: "fs mount update -O acess_key=rotated AT", code: exitUsage, errs: "no such option"},
+		{line: "fs mount update -O acess_key=rotated AT", code: 5, errs: "the option acess_key"},
+		{line: "fs mount update -O secret_kee=rotated AT", code: exitUsage, errs: "no such option"},
 		{line: "fs mount update -O endpoint=http://localhost:1 AT", code: exitUsage, errs: "--accept-store"},
 		{line: "fs mount update --sync -5s AT", code: exitUsage, errs: "want auto, a duration"},
 		{line: "--user ann fs mount update --sync 1s AT", code: 5, errs: "superuser"},
