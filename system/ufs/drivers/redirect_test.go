@@ -23,7 +23,7 @@ func testRedirects(t *testing.T) {
 
 	server := testenv.NewHTTPServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		asked.Add(1)
-		http.Redirect(w, r, other.URL+r.URL.Path, http.StatusTemporaryRedirect)
+		http.Redirect(w, r, other.URL+r.URL.Path, http.StatusFound)
 	}))
 	defer server.Close()
 
@@ -31,7 +31,7 @@ func testRedirects(t *testing.T) {
 		"s3://keys": {"endpoint": server.URL, "access_key": "key", "secret_key": "secret"},
 		"s3://role": {
 			"endpoint": server.URL, "sts_endpoint": server.URL, "role_arn": "arn:aws:iam::123456789012:role/r",
-			"web_identity_token": "secret",
+			"access_key": "key", "secret_key": "secret", "session_token": "secret",
 		},
 		"gs://bucket":       {"endpoint": server.URL, "anonymous": "true"},
 		"az://container":    {"endpoint": server.URL, "sas_token": "sig=secret"},
