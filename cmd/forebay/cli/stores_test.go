@@ -464,6 +464,7 @@ func testStoredCredentialsStay(t *testing.T) {
 		{line: update + "--unset endpoint", code: 5, errs: "stored credentials"},
 		{line: update + "-O max_requests=100 --unset part_size"},
 	})
+
 	if n := requests.Load(); n > 0 {
 		t.Errorf("the other server got %d requests", n)
 	}

@@ -316,6 +316,7 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path),
 				"it was changed or removed at the same time: try again")
 		}
+
 		t.putRecord(inodestore.TableMount, idKey(uint64(old.ID)), updated.Encode())
 		if isPrivate(old) == isPrivate(updated) {
 			return nil

@@ -67,10 +67,12 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 		if err := cmdline.CheckStoreURI(args[1]); err != nil {
 			return err
 		}
+
 		m.Options, err = cmdline.StoreOptions(m.Path, options)
 		if err != nil {
 			return err
 		}
+
 		if err := admin.For(c).Mount(ctx, m); err != nil {
 			return err
 		}
