@@ -439,6 +439,88 @@ func testHungStore(t *testing.T) {
 	poll(t, "the change is visible", func() bool { return s.ok("fs", "cat", "/b/dir/f") == "changed" })
 }
 
+// TestStoredCredentialsStay checks that no update sends stored credentials anywhere else.
+func TestStoredCredentialsStay(t *testing.T) { testenv.Virtual(t, testStoredCredentialsStay) }
+
+func testStoredCredentialsStay(t *testing.T) {
+	server, other := s3fake.Start(t), s3fake.Start(t)
+	var requests atomic.Int64
+	other.Fail(func(*http.Request) *s3fake.Failure {
+		requests.Add(1)
+		return nil
+	})
+
+	s := newShell(t)
+	s.mountBucket("/b", "s3://bucket", server.Options(), "-O", "session_token=stored")
+
+	const update = "fs mount update AT --accept-store "
+	const keys = " -O access_key=key -O secret_key=secret"
+	s.play("/b", "", []step{
+		{line: update + "-O endpoint=" + other.URL, code: 5, errs: "access_key, secret_key, session_token"},
+		{line: update + "-O endpoint=" + other.URL + keys, code: 5, errs: "unset session_token"},
+		{line: update + "-O role_arn=r -O sts_endpoint=" + other.URL, code: 5, errs: "stored credentials"},
+		{line: update + "-O region=elsewhere", code: 5, errs: "stored credentials"},
+		{line: update + "-O insecure=true", code: 5, errs: "stored credentials"},
+		{line: update + "--unset endpoint", code: 5, errs: "stored credentials"},
+		{line: update + "-O max_requests=100 --unset part_size"},
+	})
+
+	if n := requests.Load(); n > 0 {
+		t.Errorf("the other server got %d requests", n)
+	}
+
+	s.ok(strings.Fields("fs mount update /b --accept-store --unset session_token -O endpoint=" + other.URL + keys)...)
+}
+
+// TestPrivateMount checks that a bucket with credentials is closed to other users until it is given
+// modes, and that this opens even what has been loaded.
+func TestPrivateMount(t *testing.T) { testenv.Virtual(t, testPrivateMount) }
+
+func testPrivateMount(t *testing.T) {
+	server := s3fake.Start(t)
+	server.Put("d/f", "f")
+	s := newShell(t)
+
+	mount := "fs mount AT s3://bucket -O path_style=true -O endpoint=" + server.URL
+	const keys = " -O access_key=key -O secret_key=secret"
+	readable := step{line: "--user ann fs cat AT/d/f", out: "f"}
+	denied := step{line: readable.line, code: 5, errs: "private until it is given modes"}
+
+	for i, open := range []string{"fs chmod 755 AT", "fs chown ann AT", "fs mount update AT -O dir_mode=755"} {
+		s.play(fmt.Sprint("/b", i), "", []step{
+			{line: mount + keys, errs: "forebay fs chmod 755 AT"},
+			{line: "fs cat AT/d/f", out: "f"},
+			denied,
+			{line: "--user ann fs ls AT", code: 5, errs: denied.errs},
+			{line: open},
+			readable,
+		})
+	}
+
+	s.play("/narrow", "", []step{
+		{line: mount + keys, errs: "private"},
+		{line: "fs cat AT/d/f", out: "f"},
+		{line: "fs mount update AT -O file_mode=600"},
+		{line: readable.line, code: 5, errs: "may not search"},
+	})
+	s.play("/prepared", "", []step{{line: "fs mkdir --mode 777 AT"}, {line: mount + keys, errs: "private"}, denied})
+	s.play("/public", "", []step{{line: mount + " -O anonymous=true"}, readable})
+	s.ok(strings.Fields("fs mount update /public --unset anonymous" + keys)...)
+	s.play("/public", "", []step{denied})
+
+	s.mountBucket("/modes", "s3://bucket", server.Options(), "-O", "dir_mode=755")
+	s.play("/modes", "", []step{readable})
+
+	// A migration keeps the permissions, whether the new store has credentials or not.
+	anonymous := " s3://bucket/new -O anonymous=true -O path_style=true -O endpoint=" + s3fake.Start(t).URL
+	s.ok(strings.Fields("fs migrate /prepared" + anonymous)...)
+	s.play("/prepared", "", []step{{line: readable.line, code: 5, errs: "may not search"}})
+
+	withKeys := " s3://bucket/new -O path_style=true -O endpoint=" + s3fake.Start(t).URL + keys
+	s.ok(strings.Fields("fs migrate /modes" + withKeys)...)
+	s.play("/modes", "", []step{readable})
+}
+
 func TestMountUpdate(t *testing.T) { testenv.Virtual(t, testMountUpdate) }
 
 func testMountUpdate(t *testing.T) {
@@ -464,7 +546,8 @@ func testMountUpdate(t *testing.T) {
 		{line: "admin doctor", code: 1, has: "access_key"},
 		{line: "fs mount update AT", code: exitUsage, errs: "at least one setting"},
 		{line: "fs mount update -O access_key=typo AT", code: 5, errs: "the mount is unchanged"},
-		{line: "fs mount update -O acess_key=rotated AT", code: exitUsage, errs: "no such option"},
+		{line: "fs mount update -O acess_key=rotated AT", code: 5, errs: "the option acess_key"},
+		{line: "fs mount update -O secret_kee=rotated AT", code: exitUsage, errs: "no such option"},
 		{line: "fs mount update -O endpoint=http://localhost:1 AT", code: exitUsage, errs: "--accept-store"},
 		{line: "fs mount update --sync -5s AT", code: exitUsage, errs: "want auto, a duration"},
 		{line: "--user ann fs mount update --sync 1s AT", code: 5, errs: "superuser"},

@@ -64,6 +64,8 @@ const (
 	hasPinnedByPolicy               // flag only
 	hasPolicyReplicas               // varint
 	hasHashScope                    // uvarint
+	hasHeld                         // string
+	hasPrivate                      // flag only
 	knownBits           = 1<<iota - 1
 )
 
@@ -141,6 +143,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasStorageClass, n.StorageClass != "")
 	set(hasUnconfirmed, n.OverwriteUnconfirmed)
 	set(hasExplicit, n.Explicit)
+	set(hasPrivate, n.Private)
 	set(hasPrunable, n.Prunable)
 	set(hasEmptied, n.Emptied)
 	set(hasStoreACL, n.StoreACL)
@@ -148,6 +151,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasOwnMarker, n.OwnMarker)
 	set(hasMover, n.Mover != "")
 	set(hasExpected, n.Expected != "")
+	set(hasHeld, n.Held != "")
 	set(hasPinnedByPolicy, n.PinnedByPolicy)
 	set(hasPolicyReplicas, n.PolicyReplicas != 0)
 	set(hasXattr, len(n.Xattr) > 0)
@@ -269,6 +273,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	e.string(hasExpected, n.Expected)
 	e.int(hasPolicyReplicas, int64(n.PolicyReplicas))
 	e.uint(hasHashScope, n.HashScope)
+	e.string(hasHeld, n.Held)
 	return e.buf
 }
 

@@ -273,6 +273,7 @@ func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, moun
 	for _, tree := range trees {
 		root := new(inodestore.Inode)
 		s.describe(root, tree.Parent, tree.Entry, tree.Listing)
+		holdIfUnknown(mount, tree.Parent, root, tree.Entry)
 		tree.Listing.Staged = &Staged{
 			stagedDirectory: stagedDirectory{root: root, listing: tree.Listing}, parent: tree.Parent,
 		}
@@ -437,6 +438,7 @@ func (t *txn) attach(s *Staged) {
 	s.attached = true
 	t.seedUsage(s.root.ID, s.usage)
 	t.putInode(s.root)
+	t.reindexHeld(s.root, s.root)
 	t.effects = append(t.effects, s.records()...)
 	t.subdirs(s.root.Parent, 1)
 	t.deleteRecord(inodestore.TablePurgeQueue, idKey(uint64(s.root.ID)))

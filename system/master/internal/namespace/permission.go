@@ -1,6 +1,7 @@
 package namespace
 
 import (
+	"fmt"
 	"maps"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -66,8 +67,22 @@ func checkAccess(r *Request, n *inodestore.Inode, want uint32, op string, p dfs.
 		permRead | permExecute: "list", permRead | permWrite: "read and write",
 		permRead | permWrite | permExecute: "list and change",
 	}
-	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q (mode %04o, owner %s:%s)",
-		r.Identity.User, descriptions[want], nameOf(n), n.Mode, n.Owner, n.Group)
+	return dfs.Errorf(dfs.PermissionDenied, op, string(p), "user %q may not %s %q %s",
+		r.Identity.User, descriptions[want], nameOf(n), explainDenial(n))
+}
+
+// explainDenial describes the permissions of n, with a remedy if Forebay itself has closed n.
+func explainDenial(n *inodestore.Inode) string {
+	text := fmt.Sprintf("(mode %04o, owner %s:%s)", n.Mode, n.Owner, n.Group)
+	switch {
+	case n.Private:
+		text += ": its store was mounted with credentials, and is private until it is given modes: ask its owner " +
+			"to run 'forebay fs chmod' on it"
+	case n.Held != "":
+		text += ": it is held since the cluster was restored or recovered: ask an operator to review it with " +
+			"'forebay admin held ls'"
+	}
+	return text
 }
 
 // Permissions for CheckAccess. They can be combined.
@@ -148,6 +163,7 @@ func changeACL(r *Request, n *inodestore.Inode, op *proto.SetXattr, p dfs.Path) 
 	case op.Name == dfs.ACLXattr:
 		mode := n.Mode&^0o777 | a.Mode()
 		n.Mode = ModeAfter(r, n, &proto.SetAttribute{Mode: &mode})
+		n.Private = false
 	case !n.IsDir():
 		return dfs.Errorf(dfs.NotDirectory, what, string(p), "only a directory can have a default ACL")
 	}
