@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -357,7 +358,7 @@ func (r *directoryRename) run(ctx context.Context, missing error) error {
 		}
 	}
 
-	err := r.each(ctx, r.s.keys(ctx, r.s.dirKey(r.from), pageKeys), func(o Object) error { return r.copy(ctx, o) })
+	err := r.copyAll(ctx)
 	if err == nil {
 		// Write the target's directory marker, so that an empty directory survives the rename.
 		err = r.s.putMarker(ctx, opRename, r.to)
@@ -372,6 +373,39 @@ func (r *directoryRename) run(ctx context.Context, missing error) error {
 		return err
 	}
 	return r.deleteSources(ctx)
+}
+
+// copyAll copies the source's objects in the order of their ranks, so that a _SUCCESS file does not
+// appear before its data. It lists the source again for each further rank that it meets, which
+// needs no memory.
+func (r *directoryRename) copyAll(ctx context.Context) error {
+	var met [ufs.RankDirectory]atomic.Bool
+	for rank := ufs.RankData; rank < ufs.RankDirectory; rank++ {
+		if rank != ufs.RankData && !met[rank].Load() {
+			continue
+		}
+
+		err := r.each(ctx, r.s.keys(ctx, r.s.dirKey(r.from), pageKeys), func(o Object) error {
+			if other := rankOf(o); other != rank {
+				met[other].Store(true)
+				return nil
+			}
+			return r.copy(ctx, o)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// rankOf returns the rank of an object. Directory markers count as data.
+func rankOf(o Object) ufs.Rank {
+	if isMarker(o) {
+		return ufs.RankData
+	}
+	_, name := ufs.Split(o.Key)
+	return ufs.RankOf(name, o.Size)
 }
 
 // deleteSources ends a committed rename. It deletes the claim last, so a rename without one is
