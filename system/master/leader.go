@@ -167,7 +167,7 @@ func (m *Master) assemble(l *leader) error {
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
 		Secrets: m.cfg.Security.Secrets, Commits: l.commits, CheckMigrationStep: l.jobs.CheckMigrationStep,
-		DiskFault: func() error { return m.journal.Status().Fault },
+		Persister: l.persister, DiskFault: func() error { return m.journal.Status().Fault },
 	})
 
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor)

@@ -181,8 +181,8 @@ func (s *Manager) Renew(current *Session) error {
 }
 
 // Mutate executes a mutation exactly once, or reports that its outcome is unknown. op and path are
-// used in errors. All waits together are limited by ctx or Config.Timeout. For a rename, the
-// latter starts again while the under store is working on it, since it could not be stopped.
+// used in errors. All waits together are limited by ctx or Config.Timeout. The latter starts again
+// while the leader reports that a rename or a write-through advances, since it could not be stopped.
 //
 // If the session has expired, the mutation moves to a new one only if no attempt can have taken
 // effect.
@@ -211,7 +211,7 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 
 		caller := c.Caller(current, route)
 		result, indeterminate, err := c.Conn.Execute(ctx, caller, numbered, route)
-		for dfs.IsKind(err, dfs.DeadlineExceeded) && c.Conn.renameAdvances(callerCtx, caller, numbered) {
+		for dfs.IsKind(err, dfs.DeadlineExceeded) && c.Conn.advances(callerCtx, caller, numbered) {
 			result, _, err = c.Conn.Execute(callerCtx, caller, numbered, route)
 		}
 		current.End(sequence)
@@ -231,17 +231,18 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 	}
 }
 
-// renameProbeTimeout is how long the leader may wait before it says how a rename is doing.
-const renameProbeTimeout = 100 * time.Millisecond
+// probeTimeout is how long the leader may wait before it says how a mutation is doing.
+const probeTimeout = 100 * time.Millisecond
 
-// renameAdvances reports whether operation is a rename that has timed out, but that the leader has
-// finished since or is still working on without errors.
-func (c *Conn) renameAdvances(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) bool {
-	if _, bounded := ctx.Deadline(); bounded || operation.GetRename() == nil {
+// advances reports whether operation is a rename or a write-through that has timed out, but that
+// the leader has finished since or is still working on without errors.
+func (c *Conn) advances(ctx context.Context, caller *rpc.Caller, operation *pb.Operation) bool {
+	mayTakeLong := operation.GetRename() != nil || operation.GetCompleteFile().GetPrepared() != nil
+	if _, bounded := ctx.Deadline(); bounded || !mayTakeLong {
 		return false
 	}
 
-	_, err := c.Attempt(WithOperationTimeout(ctx, renameProbeTimeout), caller, operation, Unary)
+	_, err := c.Attempt(WithOperationTimeout(ctx, probeTimeout), caller, operation, Unary)
 	return err == nil || (dfs.IsKind(err, dfs.DeadlineExceeded) && dfs.RetryAfter(err) > 0)
 }
 

@@ -27,6 +27,13 @@ func (m *StateMachine) PersistQueue(from dfs.InodeID, limit int) ([]File, error)
 	return m.filesOf(inodestore.TablePersist, from, limit)
 }
 
+// NextInodeID returns an ID that is greater than that of any existing inode.
+func (e *Evaluator) NextInodeID() dfs.InodeID {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return dfs.InodeID(e.nextID)
+}
+
 // Replicated returns the files that have replication bounds, paged like PersistQueue.
 func (m *StateMachine) Replicated(from dfs.InodeID, limit int) ([]File, error) {
 	return m.filesOf(inodestore.TableReplicas, from, limit)

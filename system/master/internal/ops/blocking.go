@@ -23,8 +23,11 @@ type runKey struct {
 type run struct {
 	done host.Event
 	res  *proto.Result
-	// copying is set while an object store works on a rename without errors.
-	copying atomic.Bool
+	// mount is the under-store mount whose slot the attempt holds.
+	mount dfs.MountID
+	// advancing is set while an object store works on a rename without errors, and while the
+	// mutation waits for uploads.
+	advancing atomic.Bool
 }
 
 // abandoned reports whether an attempt ended because its own caller gave up.
@@ -33,19 +36,20 @@ func abandoned(res *proto.Result) bool {
 	return k == dfs.Canceled || k == dfs.DeadlineExceeded
 }
 
-// isRunning reports whether an earlier attempt of r is running, and so may still succeed.
-func (x *Executor) isRunning(r namespace.Request) bool {
+// runOf returns the running attempt of r, or nil.
+func (x *Executor) runOf(r namespace.Request) *run {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.running[runKey{r.Session, r.Sequence}] != nil
+	return x.running[runKey{r.Session, r.Sequence}]
 }
 
-// setCopying sets run.copying for the running attempt of r, if there is one.
-func (x *Executor) setCopying(r namespace.Request, copying bool) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	if run := x.running[runKey{r.Session, r.Sequence}]; run != nil {
-		run.copying.Store(copying)
+// isRunning reports whether an earlier attempt of r is running, and so may still succeed.
+func (x *Executor) isRunning(r namespace.Request) bool { return x.runOf(r) != nil }
+
+// setAdvancing sets run.advancing for the running attempt of r, if there is one.
+func (x *Executor) setAdvancing(r namespace.Request, advancing bool) {
+	if run := x.runOf(r); run != nil {
+		run.advancing.Store(advancing)
 	}
 }
 
@@ -98,7 +102,7 @@ func (x *Executor) runBlocking(ctx context.Context, r namespace.Request, s *spec
 
 		if err := run.done.Wait(ctx); err != nil {
 			timeout := dfs.Errorf(dfs.KindOf(err), "wait for the under store", s.path(op), "%v", err)
-			if run.copying.Load() {
+			if run.advancing.Load() {
 				timeout.RetryAfter = time.Millisecond // This asks the client to keep waiting.
 			}
 			return errorResult(timeout)
@@ -122,6 +126,7 @@ func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *
 		return
 	}
 
+	run.mount = mount
 	work := func(ctx context.Context) {
 		growStack(0)
 		res := x.attempt(ctx, r, s, op)

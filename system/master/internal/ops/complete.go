@@ -36,6 +36,10 @@ func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.C
 		return completeLocked(ctx, c, r, r.Lock.Paths()[0], op)
 	}
 
+	if err := c.awaitFilesBeforeWrite(ctx, r, op); err != nil {
+		return nil, err
+	}
+
 	op = protobuf.CloneOf(op)
 	op.Prepared.Fingerprint = ""
 	if err := makeParentsOfWrite(ctx, c, r, op); err != nil {

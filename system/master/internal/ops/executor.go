@@ -28,6 +28,9 @@
 //     finishes the mutation before it serves requests (intent.go).
 //   - Whatever a removal or rename takes away is gone from the store too, including older versions,
 //     so a sync cannot bring it back.
+//
+// A mutation that gives the store a marker such as _SUCCESS, or renames a directory, first waits
+// for the queued files that this would announce (order.go).
 package ops
 
 import (
@@ -43,6 +46,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/overload"
@@ -65,6 +69,7 @@ type Config struct {
 	Accesses  *accesstime.Recorder
 	Secrets   *security.Sealer
 	Commits   *commit.Committer
+	Persister *persister.Persister
 	// CheckMigrationStep returns an error unless a running migrate job has to make the change now.
 	CheckMigrationStep func(context.Context, *proto.ChangeMount) error
 	// DiskFault, if not nil, returns what is wrong with the master's disks.
@@ -78,9 +83,10 @@ type Executor struct {
 	*leadership.Epoch
 	Config
 
-	slots   *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
-	pages   pageCache
-	renames renameErrors
+	slots    *overload.Bulkhead[dfs.MountID] // enforces maxBlocking
+	awaiting *overload.Bulkhead[dfs.MountID] // enforces maxAwaitingFiles
+	pages    pageCache
+	renames  renameErrors
 
 	mu      sync.Mutex
 	running map[runKey]*run
@@ -92,7 +98,8 @@ type Executor struct {
 func New(epoch *leadership.Epoch, cfg Config) *Executor {
 	return &Executor{
 		Epoch: epoch, Config: cfg, slots: overload.NewBulkhead[dfs.MountID](epoch.Host, maxBlocking),
-		running: map[runKey]*run{}, slowUntil: map[dfs.MountID]time.Time{},
+		awaiting: overload.NewBulkhead[dfs.MountID](epoch.Host, maxAwaitingFiles),
+		running:  map[runKey]*run{}, slowUntil: map[dfs.MountID]time.Time{},
 	}
 }
 

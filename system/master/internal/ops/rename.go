@@ -44,7 +44,18 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 	if err := c.mayBlock(); err != nil {
 		return nil, err
 	}
-	return renameThrough(ctx, c, r, from, to, op)
+
+	res, err := renameThrough(ctx, c, r, from, to, op, false)
+	var early earlyRename
+	if !errors.As(err, &early) {
+		return res, err
+	}
+
+	// The uploads need the lock. Both paths may change without it, so all checks are repeated.
+	if err := c.awaitFiles(ctx, r, early.Publication); err != nil {
+		return nil, err
+	}
+	return renameThrough(ctx, c, r, from, to, op, true)
 }
 
 // parsePaths parses the source and target of an operation.
@@ -57,9 +68,10 @@ func parsePaths(source, target string) (from, to dfs.Path, err error) {
 }
 
 // renameThrough renames in the under store and then in the namespace, under one lock on both paths.
-// All checks precede the change to the store.
+// All checks precede the change to the store. Unless the caller has waited for queued files, it may
+// return an earlyRename.
 func renameThrough(
-	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
+	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename, waited bool,
 ) (*proto.Result, error) {
 	for _, p := range []dfs.Path{from, to} {
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
@@ -75,7 +87,7 @@ func renameThrough(
 	}
 
 	res, err := c.loadAndLock(ctx, r, func(r namespace.Request) (*proto.Result, error) {
-		return renameLocked(ctx, c, r, from, to, op)
+		return renameLocked(ctx, c, r, from, to, op, waited)
 	}, from, to)
 
 	if errors.Is(err, errStoreDiffers) {
@@ -132,7 +144,7 @@ func overlapInStore(c *call, from, to dfs.Path) bool {
 
 // renameLocked checks a rename and, if it needs the under store, logs its record and runs it.
 func renameLocked(
-	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename,
+	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename, waited bool,
 ) (*proto.Result, error) {
 	try := r
 	try.MetadataOnly = true // Now that both paths are loaded, the store may not be needed.
@@ -152,6 +164,10 @@ func renameLocked(
 	}
 	if source == nil || at.Store == nil {
 		return c.reply(ctx, string(to))(c.Evaluator.Rename(ctx, r, from, to, op, c.Blocks.FreeFile))
+	}
+
+	if pub := publicationOfRename(source, from, to); !waited && c.Persister.MayPrecedeFiles(pub) {
+		return nil, earlyRename{pub}
 	}
 
 	record := namespace.Rename{

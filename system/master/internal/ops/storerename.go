@@ -92,7 +92,7 @@ func (s *storeRename) changeStore() (resumed bool, err error) {
 	defer c.renames.setError(s.record.From, nil)
 
 	mount, _ := c.State.Mounts().Resolve(s.record.From)
-	c.setCopying(s.r, mount != nil && !mount.POSIX)
+	c.setAdvancing(s.r, mount != nil && !mount.POSIX)
 
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
 		if err := s.r.Lock.Err(); err != nil {
@@ -107,7 +107,7 @@ func (s *storeRename) changeStore() (resumed bool, err error) {
 		}
 
 		c.renames.setError(s.record.From, err)
-		c.setCopying(s.r, false)
+		c.setAdvancing(s.r, false)
 		s.r.Lock.MarkSlow()
 		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
 			return resumed, err

@@ -52,6 +52,11 @@ type Persister struct {
 	// The files in the persist queue; startPage removes those that have left it.
 	attempts       map[dfs.InodeID]*attempt
 	pendingResults map[dfs.MountID]int // results that are waiting or being processed
+
+	// order.go describes barriers.
+	barriers []*barrier              // a goroutine moves them while there are any
+	joinable map[barrierKey]*barrier // the barriers of markers that have not moved yet
+	released []dfs.InodeID           // markers whose barriers have opened
 }
 
 // attempt is the state of persisting one file version.
@@ -66,6 +71,9 @@ type attempt struct {
 	round     uint64    // the last pass over the queue in which the file was seen
 	problem   string    // why it is not persisted yet
 	searched  bool      // the workers were asked to report the file
+
+	barrier    *barrier // set if the file is a marker
+	markerPath dfs.Path // the path that the file had when it got that barrier
 }
 
 // New returns a Persister with no outstanding commands.
@@ -76,6 +84,7 @@ func New(
 		Epoch: epoch, blocks: blocks, stores: stores, commits: commits,
 		results:  overload.NewBulkhead[dfs.MountID](epoch.Host, maxPersistResults),
 		attempts: map[dfs.InodeID]*attempt{}, pendingResults: map[dfs.MountID]int{},
+		joinable: map[barrierKey]*barrier{},
 	}
 }
 
@@ -102,6 +111,8 @@ func (p *Persister) Backlog() (bytes int64, age time.Duration) {
 // be called concurrently.
 func (p *Persister) Schedule() {
 	from, busy := p.startPage()
+	p.assignReleased(busy)
+
 	page := buggifySmallPage.Bound(p.Host, PageSize, 1)
 	queue, err := p.State.PersistQueue(from, page)
 	if err != nil {
@@ -203,8 +214,9 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	if held != nil {
 		return false
 	}
-	if (tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay) ||
-		(file.Inode.Writing && understore.AwaitsContent(file.Inode)) {
+
+	postponed := tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay
+	if postponed || isBeingFilled(file.Inode) || p.holdBack(file, state) {
 		return false
 	}
 
@@ -292,8 +304,8 @@ func (p *Persister) Problems(limit int) []string {
 
 	var out []string
 	for _, file := range queue {
-		if state := p.attempts[file.Inode.ID]; state != nil && state.problem != "" && len(out) < limit {
-			out = append(out, "not persisted yet: "+string(file.Path)+": "+state.problem)
+		if state := p.attempts[file.Inode.ID]; state != nil && state.reason() != "" && len(out) < limit {
+			out = append(out, "not persisted yet: "+string(file.Path)+": "+state.reason())
 		}
 	}
 	return out

@@ -60,9 +60,12 @@ func (p *Persister) pending(file namespace.File, starting bool) *proto.PendingFi
 	n := file.Inode
 	out := &proto.PendingFile{Path: string(file.Path), Length: n.Length}
 
+	behindFailure := false
 	p.mu.Lock()
 	if state := p.attempts[n.ID]; state != nil && state.version == n.Version {
-		out.Reason, out.Failures = state.problem, int32(state.failures)
+		out.Reason = state.reason()
+		out.Failures = int32(state.failures)
+		behindFailure = state.isBehindFailure()
 	}
 	p.mu.Unlock()
 
@@ -79,7 +82,7 @@ func (p *Persister) pending(file namespace.File, starting bool) *proto.PendingFi
 		out.Reason = fmt.Sprintf(
 			"%d of its bytes are on no live worker: start the workers that held them, or rewrite or remove the file",
 			away)
-	case out.Failures > 0 || mount == nil:
+	case out.Failures > 0 || behindFailure || mount == nil:
 		out.State = proto.PendingFile_FAILING
 	}
 	return out
