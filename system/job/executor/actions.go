@@ -2,6 +2,7 @@ package executor
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -10,6 +11,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // outcome is the result of processing one file successfully.
@@ -131,6 +134,47 @@ func persist(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	}
 	_, err := t.c.Persist(ctx, string(s.Path))
 	return outcome{later: true}, err
+}
+
+// queueAnnouncedFiles prepares a persist job for the cache-only file s, if that is named like a
+// marker. The leader holds a marker back only behind queued files, and the job may not have reached
+// the others yet. So it queues the job's files of lower ranks below the marker's directory. Their
+// own tasks count them, and report those that fail for good.
+func (t *attempt) queueAnnouncedFiles(ctx context.Context, s *dfs.FileStatus) error {
+	dir := s.Path.Parent()
+	rank := ufs.RankOf(s.Name, s.Length)
+	if t.job.Spec.Kind != job.Persist || !isCacheOnly(s) || rank == ufs.RankEmpty || rank <= t.queuedDirs[dir] {
+		return nil
+	}
+
+	if t.queuedDirs == nil {
+		t.queuedDirs = map[dfs.Path]ufs.Rank{}
+	}
+	t.queuedDirs[dir] = rank
+
+	root := &proto.JobRoot{Path: string(dir)}
+	w := &walk{ctx: ctx, c: t.c, root: root, opts: t.statOptions(), skip: t.skipper(ctx, root)}
+	w.visit = func(file *dfs.FileStatus) error {
+		inJob := slices.ContainsFunc(t.job.Roots, func(r *proto.JobRoot) bool {
+			return dfs.Path(r.Path).Contains(file.Path) && job.Includes(r, file.Path)
+		})
+		if !inJob || !isCacheOnly(file) || ufs.RankOf(file.Name, file.Length) >= rank {
+			return nil
+		}
+		if _, err := persist(t, ctx, file); err != nil && !isPermanent(err) {
+			return err
+		}
+		return nil
+	}
+
+	if err := w.run(""); err != nil && !isPermanent(err) {
+		return err
+	}
+	return nil
+}
+
+func isCacheOnly(s *dfs.FileStatus) bool {
+	return s.Type == dfs.TypeFile && s.Persist == dfs.NotPersisted
 }
 
 // The polling intervals and the timeout of awaitPersisted.

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Limits of one attempt.
@@ -57,6 +58,8 @@ type attempt struct {
 
 	counterparts map[dfs.Path]*sharedCounterpart // by source directory
 	movers       map[string]*attempt             // by the target of a policy
+
+	queuedDirs map[dfs.Path]ufs.Rank // see queueAnnouncedFiles; only the task's walk uses it
 }
 
 // report returns a report with only the identifying fields set.
@@ -139,6 +142,9 @@ func (t *attempt) work(ctx context.Context) error {
 			return nil
 		}
 		if err := t.fullError(); err != nil {
+			return err
+		}
+		if err := t.queueAnnouncedFiles(ctx, s); err != nil {
 			return err
 		}
 		return g.Go(ctx, "job-file", func() error { t.processFile(ctx, do, s); return nil })
