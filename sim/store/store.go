@@ -161,6 +161,10 @@ func (s *Store) HasContent(path string, id content.ID, size int64) bool {
 	return n.id == id
 }
 
+// OnAppear makes the store call f with the path of each file that it has just written, and with the
+// target of each rename. It replaces any earlier function. f must not block.
+func (s *Store) OnAppear(f func(path string)) { s.files.onAppear = f }
+
 // Counts returns the store's counters.
 func (s *Store) Counts() Counts { return s.counts }
 

@@ -33,6 +33,7 @@ type tree struct {
 	unversioned string // see Store.HideVersionIDs
 	archived    string // see Store.ArchiveVersions
 	restored    bool
+	onAppear    func(path string) // see Store.OnAppear; may be nil
 }
 
 // node is a file, a directory, a symbolic link, or a tombstone that marks a dataset's entry as
@@ -292,7 +293,14 @@ func (t *tree) put(op, path string, n *node) error {
 	}
 	t.retain(path)
 	t.set(path, n)
+	t.appeared(path)
 	return nil
+}
+
+func (t *tree) appeared(path string) {
+	if t.onAppear != nil {
+		t.onAppear(path)
+	}
 }
 
 func (t *tree) nextVersion() uint64 {
@@ -390,6 +398,7 @@ func (t *tree) rename(from, to string, now time.Time) error {
 		t.move(from, to)
 	}
 	t.prunePrefixes(from)
+	t.appeared(to)
 	return nil
 }
 

@@ -161,7 +161,7 @@ var commonProfiles = []Profile{
 	},
 	{
 		name:       "multi-step",
-		operations: []string{"write", "job"},
+		operations: []string{"write", "job", "commit-output"},
 		moreOperations: []string{
 			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "mkdir",
 			"denied-access", "load-metadata", "migrate", "policy",

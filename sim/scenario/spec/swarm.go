@@ -168,7 +168,7 @@ var LongOperations = append([]string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "lock", "mirror", "mount",
 	"persist-status", "policy",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
-	"atomic-write", "external-overwrite", "share", "symlinks", "compaction", "migrate",
+	"atomic-write", "external-overwrite", "share", "symlinks", "compaction", "migrate", "commit-output",
 }, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the

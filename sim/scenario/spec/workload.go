@@ -172,6 +172,6 @@ func OperationNames() []string {
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
 		"external-symlink", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
-		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy",
+		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy", "commit-output",
 	}, FUSEOperations...)
 }

@@ -284,7 +284,7 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint32,
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "mirror", "migrate", "external-create", "external-symlink",
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "external-overwrite", "share",
-	"compaction", "broadcast",
+	"compaction", "broadcast", "commit-output",
 	"tenants", "symlinks", "snapshot",
 }
 

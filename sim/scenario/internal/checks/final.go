@@ -69,6 +69,10 @@ func (j *Final) checkAll() {
 	j.checkFUSEFiles()
 	j.checkLeftovers()
 	j.Run.Foreign.CheckAll(j.Run.ForeignIntact)
+	if j.Run.MustSucceed() {
+		j.Run.Outputs.CheckAllAppeared()
+	}
+
 	j.CheckCopies()
 	j.request(j.checkContendedDir)
 	j.requestWithin(finalCheckTimeout/2, j.listAllFiles) // may list thousands of directories in a slow under store

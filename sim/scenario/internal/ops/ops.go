@@ -24,6 +24,7 @@ var ByName = map[string]Operation{
 	"chmod":              chmod,
 	"atomic-write":       atomicWrites,
 	"external-overwrite": externalOverwrite,
+	"commit-output":      commitOutput,
 	"compose":            compose,
 	"contended-create":   contendedCreate,
 	"contended-rename":   contendedRename,

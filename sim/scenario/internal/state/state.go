@@ -54,6 +54,7 @@ type Oracles struct {
 	Pins       *oracle.Pins
 	Exclusion  oracle.MutualExclusion
 	Foreign    oracle.Foreign
+	Outputs    oracle.OutputOrder
 	Durable    oracle.Durability
 	Appends    appendLog
 
@@ -101,6 +102,7 @@ func New(s *spec.Scenario, w *world.World, log *slog.Logger) *State {
 	r.Registers, r.Creates, r.Pins = oracle.NewRegisters(r.Violations, max(s.Registers, 1)),
 		oracle.NewExclusiveCreates(r.Violations), oracle.NewPins(r.Violations)
 	r.Exclusion.Log, r.Foreign.Log = r.Violations, r.Violations
+	r.Outputs.Log = r.Violations
 	model, _ := s.Store.Resolve() // Scenario.Check has validated both models.
 	costs, _ := s.Costs()
 	r.Cluster = cluster.New(w, cluster.Config{
