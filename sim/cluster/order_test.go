@@ -156,7 +156,7 @@ func TestDirectoryRenameFollowsFiles(t *testing.T) {
 	}
 }
 
-// TestDirectoryRenameSkipsEmptyFiles checks that a file as a FUSE mount creates it delays no rename.
+// TestDirectoryRenameSkipsEmptyFiles checks that a queued, empty file delays no rename.
 func TestDirectoryRenameSkipsEmptyFiles(t *testing.T) {
 	o := newOrderTest(t, 1, false)
 	o.queue("a/empty", 0)
@@ -167,8 +167,8 @@ func TestDirectoryRenameSkipsEmptyFiles(t *testing.T) {
 }
 
 // TestFailingFileHoldsOnlyItsMarkers checks that a file that cannot be uploaded keeps its markers
-// and its directory's new name out of the store, is reported, and delays no other directory, however
-// many mutations wait for it.
+// and its directory's new name out of the store, is reported, and delays no other directory,
+// however many mutations wait for it.
 func TestFailingFileHoldsOnlyItsMarkers(t *testing.T) {
 	o := newOrderTest(t, 1, false)
 	o.queue("bad/part", time.Second)
@@ -189,7 +189,9 @@ func TestFailingFileHoldsOnlyItsMarkers(t *testing.T) {
 	o.advance(2 * time.Second)
 
 	o.queue("good/part", time.Second)
-	o.step("finish another job", func(ctx context.Context) error { return o.write(ctx, "good/_SUCCESS", 0, dfs.WriteThrough) })
+	o.step("finish another job", func(ctx context.Context) error {
+		return o.write(ctx, "good/_SUCCESS", 0, dfs.WriteThrough)
+	})
 	o.wantOrder("bad/other", "good/part", "good/_SUCCESS")
 	if refused > 0 {
 		t.Errorf("the other job has waited until %d renames were refused", refused)

@@ -144,7 +144,8 @@ func (j *jobOutput) renameDirectory(ctx context.Context, staging, dir dfs.Path) 
 	sign := dir
 	if j.isBucket {
 		sign = dir.Join("_SUCCESS")
-		_, err := j.u.Client.CreateEmpty(ctx, string(staging.Join(sign.Name())), client.WithWriteType(dfs.WriteAsyncThrough))
+		marker := staging.Join(sign.Name())
+		_, err := j.u.Client.CreateEmpty(ctx, string(marker), client.WithWriteType(dfs.WriteAsyncThrough))
 		if err != nil {
 			return err
 		}

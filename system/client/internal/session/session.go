@@ -182,7 +182,7 @@ func (s *Manager) Renew(current *Session) error {
 
 // Mutate executes a mutation exactly once, or reports that its outcome is unknown. op and path are
 // used in errors. All waits together are limited by ctx or Config.Timeout. The latter starts again
-// while the leader reports that a rename or a write-through advances, since it could not be stopped.
+// while the leader reports that a rename or a write-through advances, since it cannot be stopped.
 //
 // If the session has expired, the mutation moves to a new one only if no attempt can have taken
 // effect.

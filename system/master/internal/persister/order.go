@@ -85,8 +85,8 @@ func (b *barrier) waitsFor(file namespace.File) bool {
 		return false
 	}
 
-	// A FUSE mount queues its empty files with any write type. They have no data, and waiting for them
-	// would add seconds to ordinary renames.
+	// A FUSE mount queues its empty files with any write type. They have no data, and waiting for
+	// them would add seconds to ordinary renames.
 	rank := ufs.RankOf(n.Name, n.Length)
 	if rank == ufs.RankEmpty && b.Rank == ufs.RankDirectory {
 		return false
