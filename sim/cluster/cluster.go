@@ -518,6 +518,9 @@ func (c *Cluster) Recover() {
 	}
 }
 
+// Recovered reports whether Recover or Restore has been called.
+func (c *Cluster) Recovered() bool { return c.recoveries > 0 }
+
 // releaseHeldOrders releases all held orders once m is the leader, unless another master has.
 func (c *Cluster) releaseHeldOrders(n *world.Node, m *master.Master) {
 	ctx := context.Background()
