@@ -179,6 +179,19 @@ func (s *FileStatus) OwnPin() bool { return s.Pinned && !s.PinnedByPolicy }
 // OwnReplicationMin returns the minimum replication that a user has set, as opposed to a policy.
 func (s *FileStatus) OwnReplicationMin() int32 { return s.ReplicationMin - s.PolicyReplicas }
 
+// OpenFingerprintPrefix begins the fingerprint of a file that another program has open for writing,
+// in an under store that learns a file's length only when it is closed. Such a file cannot be read.
+//
+// Unstable: for Forebay's own packages.
+const OpenFingerprintPrefix = "open:"
+
+// OpenInStore reports whether the fingerprint of s has OpenFingerprintPrefix.
+//
+// Unstable: for Forebay's own packages.
+func (s *FileStatus) OpenInStore() bool {
+	return strings.HasPrefix(s.Fingerprint, OpenFingerprintPrefix)
+}
+
 // ContentXattrPrefix begins the names of extended attributes that describe one version of a file,
 // such as its ETag. A writer sets them together with the content, and every new version drops them.
 const ContentXattrPrefix = "forebay.content."

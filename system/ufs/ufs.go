@@ -66,7 +66,7 @@ type Entry struct {
 	ACL, DefaultACL string
 	// Fingerprint changes whenever the content may have changed. In an object store it is the
 	// object's ETag without quotes (in GCS, its generation). In a file system it is the Digest of
-	// size, mtime and inode number. Directories have none.
+	// size, mtime and inode number. Directories have none. See also dfs.OpenFingerprintPrefix.
 	Fingerprint string
 	// DirectoryID tells a directory of a file system from others that have had its path. It may be
 	// empty; see OtherDirectory.
@@ -152,7 +152,8 @@ type Store interface {
 	// NotFound for a missing directory. Entries with Unmappable set are exempt from the ordering.
 	List(ctx context.Context, dir, after string) iter.Seq2[Entry, error]
 	// Open returns a reader of length bytes from offset. A range that extends past the end is
-	// truncated. ctx applies until the reader is closed.
+	// truncated. ctx applies until the reader is closed. Open returns Incomplete for a file whose
+	// length is unknown, because another program is writing it.
 	Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error)
 	// Create starts writing an object. It neither looks at nor changes anything that other programs
 	// see, and in an object store it sends no request. ctx applies only to the writer's Write and
@@ -230,6 +231,14 @@ type Identifier interface {
 	// ID identifies the storage that the URI denotes now. A store opened with that value as
 	// OptionStoreID fails with Unavailable whenever the URI denotes anything else.
 	ID(ctx context.Context) (string, error)
+}
+
+// WriterDetector is implemented by stores whose files can be read while another program has them
+// open for writing. Removing such a file loses what that program writes next. Find it with As.
+type WriterDetector interface {
+	// HasWriter reports whether a program has the file open for writing. It returns false if it
+	// cannot tell.
+	HasWriter(ctx context.Context, path string) bool
 }
 
 // Under-store mount options that both the master and the local driver interpret.

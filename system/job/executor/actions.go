@@ -106,6 +106,10 @@ func evacuate(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, erro
 
 // cache makes workers fetch the missing replicas. The data does not pass through this process.
 func (t *attempt) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
+	if s.OpenInStore() {
+		return outcome{}, t.errOpen(s)
+	}
+
 	fetched, err := jobclient.For(t.c).Cache(ctx, s, int(job.CapReplicas(copies, s.ReplicationMax)),
 		t.limiter.fetches())
 	return outcome{bytes: fetched, unchanged: fetched == 0}, err

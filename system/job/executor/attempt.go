@@ -42,6 +42,7 @@ type attempt struct {
 	executor  string
 	limiter   *limiter // nil if the job has no rate limit
 	policyRun *attempt // the attempt for which this one moves files, or nil; see moverTo
+	writers   *writerFinder
 
 	mu        sync.Mutex
 	counts    proto.JobCounts

@@ -75,6 +75,8 @@ func (t *attempt) copyChanged(ctx context.Context, s *dfs.FileStatus, force bool
 	case !s.Completed:
 		return outcome{}, dfs.Errorf(dfs.Incomplete, "copy", string(s.Path),
 			"it is still being written: run the job again when it is complete")
+	case s.OpenInStore():
+		return outcome{}, t.errOpen(s)
 	}
 
 	if err := s.CheckCopyable(); err != nil {

@@ -98,6 +98,7 @@ func (t *attempt) moverTo(target string) *attempt {
 		move.Spec = &proto.JobSpec{Kind: job.Move, Paths: []string{string(dfs.Root)}, Target: target, NoReplace: true}
 		t.movers[target] = &attempt{
 			h: t.h, c: t.c, superuser: t.superuser, job: move, task: t.task, limiter: t.limiter, policyRun: t,
+			writers: t.writers,
 		}
 	}
 	return t.movers[target]

@@ -26,6 +26,7 @@ package executor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"time"
@@ -46,8 +47,8 @@ type Config struct {
 	Host   host.Host
 	Client *client.Client // a superuser's client, which the caller closes
 	Name   string         // identifies the executor in logs
-	// OpenStore returns the store of an under-store mount, and a function that releases it. Only
-	// the jobs for dataset snapshots use it.
+	// OpenStore returns the store of an under-store mount, and a function that releases it. Jobs
+	// use it for dataset snapshots, and to look for the writers of a file before they remove it.
 	OpenStore func(context.Context, dfs.MountID) (ufs.Store, func(), error)
 
 	Tasks  int           // concurrent tasks; default 4
@@ -193,7 +194,7 @@ func isPermanent(err error) bool {
 		dfs.PermissionDenied, dfs.DataLost, dfs.ReadOnly, dfs.UnsupportedFeature, dfs.NoSpace, dfs.QuotaExceeded:
 		return true
 	}
-	return false
+	return errors.Is(err, errOpenInStore)
 }
 
 // newAttempt prepares an attempt that runs as the job's owner.

@@ -26,6 +26,11 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 		return outcome{}, err
 	}
 
+	// removeVersion checks this too, but its refusal leaves an unfinished copy at the target.
+	if err := t.checkNoWriter(ctx, s); err != nil {
+		return outcome{}, err
+	}
+
 	done, err := copyOne(t, ctx, s)
 	if err != nil {
 		return done, err
@@ -113,8 +118,12 @@ func (t *attempt) persistedCopy(
 	return have, err
 }
 
-// removeVersion removes the file s. It returns Stale if its path has another file or version.
+// removeVersion removes the file s. It returns Stale if its path has another file or version,
+// and Incomplete if another program is writing it.
 func (t *attempt) removeVersion(ctx context.Context, s *dfs.FileStatus) error {
+	if err := t.checkNoWriter(ctx, s); err != nil {
+		return err
+	}
 	return t.c.Remove(ctx, string(s.Path), client.RemoveOptions{FileOnly: true, Only: s.File()})
 }
 

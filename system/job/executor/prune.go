@@ -267,17 +267,17 @@ func (p *pruning) remove(e *dfs.FileStatus) error {
 	if t.job.Spec.DryRun {
 		t.plan("remove", e.Path)
 	} else {
-		how := client.RemoveOptions{FileOnly: true, Only: e.File()}
-		if e.IsDir() {
-			how = client.RemoveOptions{DirectoryOnly: true}
-		}
-
-		err := t.withRetries(p.ctx, func() error { return t.c.Remove(p.ctx, string(e.Path), how) })
+		err := t.withRetries(p.ctx, func() error {
+			if e.IsDir() {
+				return t.c.Remove(p.ctx, string(e.Path), client.RemoveOptions{DirectoryOnly: true})
+			}
+			return t.removeVersion(p.ctx, e)
+		})
 
 		switch {
 		case dfs.IsKind(err, dfs.NotFound):
 			return nil
-		case dfs.IsKind(err, dfs.Stale), dfs.IsKind(err, dfs.NotEmpty):
+		case dfs.IsKind(err, dfs.Stale), dfs.IsKind(err, dfs.Incomplete), dfs.IsKind(err, dfs.NotEmpty):
 			t.warn(string(e.Path) + " was skipped: it was written concurrently, or is not empty")
 			return nil
 		case err != nil:

@@ -15,6 +15,8 @@ import (
 // perform runs a task of any job, and returns the final report.
 func (x *Executor) perform(ctx context.Context, t *attempt) *proto.ReportTaskRequest {
 	if t.job.Spec.Snapshot == nil {
+		t.writers = newWriterFinder(x.c)
+		defer t.writers.close()
 		return t.run(ctx)
 	}
 

@@ -79,6 +79,10 @@ func testCluster(t *testing.T, b *table, servers map[string]*server) {
 		}
 	}
 
+	if hdfs := servers["hdfs"]; hdfs != nil {
+		b.run(t, "OpenFiles", hdfs, "", func(t *testing.T) { c.testOpenFiles(t, hdfs) })
+	}
+
 	c.testRing(t, b, servers)
 	if hdfs, s3 := servers["hdfs"], servers["s3"]; hdfs != nil && s3 != nil {
 		b.run(t, "MigrateToS3", hdfs, "", func(t *testing.T) { c.testMigrate(t, hdfs, s3) })

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
@@ -28,6 +29,8 @@ const (
 // pool shares connections to the NameNode. It is safe for concurrent use.
 type pool struct {
 	options hdfs.ClientOptions
+	// oldNameNode is set once a NameNode has refused getLocatedFileInfo, which Hadoop 3.1 added.
+	oldNameNode atomic.Bool
 
 	mu      sync.Mutex
 	clients []*client // those that may be acquired
@@ -168,9 +171,35 @@ func field(m protoreflect.Message, name protoreflect.Name) protoreflect.Value {
 	return m.Get(m.Descriptor().Fields().ByName(name))
 }
 
-// stat is like the library's Stat, but keeps the NameNode's message if permission is denied.
+// stat returns the status of name, with block locations if it is a file. Unlike the library's Stat,
+// it keeps the NameNode's message if permission is denied.
 func (c *client) stat(name string) (*hdfs.FileStatus, error) {
-	response, err := c.call("getFileInfo", "GetFileInfo", fields{"src": name})
+	if !c.pool.oldNameNode.Load() {
+		st, err := c.fileInfo("getLocatedFileInfo", name)
+		if !isUnknownMethod(err) {
+			return st, err
+		}
+		c.pool.oldNameNode.Store(true)
+	}
+
+	st, err := c.fileInfo("getFileInfo", name)
+	if err != nil || isDir(st) {
+		return st, err
+	}
+
+	page, _, err := c.list(name, "") // The listing of a file has the file itself, without a name.
+	if err != nil {
+		return nil, err
+	}
+	if len(page) != 1 || len(page[0].GetPath()) > 0 {
+		return nil, dfs.Errorf(dfs.Unavailable, "", "", "the file was replaced by a directory: try again")
+	}
+	return page[0], nil
+}
+
+// fileInfo sends getFileInfo or getLocatedFileInfo, whose messages have the same encoding.
+func (c *client) fileInfo(method, name string) (*hdfs.FileStatus, error) {
+	response, err := c.call(method, "GetFileInfo", fields{"src": name})
 	if err != nil {
 		return nil, err
 	} else if st := field(response, "fs").Message(); st.IsValid() {
@@ -179,10 +208,11 @@ func (c *client) stat(name string) (*hdfs.FileStatus, error) {
 	return nil, os.ErrNotExist
 }
 
-// list returns one page of a directory, and whether there are more.
+// list returns one page of a directory, and whether there are more. It asks for block locations,
+// because only those show which files are open.
 func (c *client) list(name, after string) (page []*hdfs.FileStatus, more bool, err error) {
 	response, err := c.call("getListing", "GetListing",
-		fields{"src": name, "startAfter": []byte(after), "needLocation": false})
+		fields{"src": name, "startAfter": []byte(after), "needLocation": true})
 	if err != nil {
 		return nil, false, err
 	}

@@ -87,6 +87,12 @@ func kindOf(err error) (kind dfs.Kind) {
 
 func isAbsent(err error) bool { return kindOf(err) == dfs.NotFound || kindOf(err) == dfs.NotDirectory }
 
+// isUnknownMethod reports whether the NameNode does not have the RPC that returned err.
+func isUnknownMethod(err error) bool {
+	var remote hdfs.Error
+	return errors.As(err, &remote) && strings.HasSuffix(remote.Exception(), ".RpcNoSuchMethodException")
+}
+
 // convert converts an error of the library to a dfs.Error whose path is the URI of p. It returns
 // nil unchanged.
 func (s *Store) convert(err error, op, p string) error {

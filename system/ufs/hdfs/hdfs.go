@@ -3,6 +3,9 @@
 //
 // A file is written under a temporary name and then renamed. Renames are atomic, also of
 // directories. A fingerprint is a hash of the file's ID, length and modification time.
+//
+// While a file is open for writing, the NameNode's length and time do not follow what the writer
+// has flushed. Such a file has a fingerprint with dfs.OpenFingerprintPrefix, and cannot be read.
 package hdfs
 
 import (
@@ -136,8 +139,17 @@ func entryOf(p string, st *hdfs.FileStatus) ufs.Entry {
 		version := fmt.Sprint(st.GetFileId(), st.GetLength(), st.GetModificationTime())
 		e.Fingerprint = ufs.FileFingerprint(p, version, e.Owner)
 	}
+
+	if isOpen(st) {
+		e.Fingerprint = dfs.OpenFingerprintPrefix + e.Fingerprint
+		// Clients read an empty file without asking the store, which would hide the error of Open.
+		e.Size = max(e.Size, 1)
+	}
 	return e
 }
+
+// isOpen reports whether a client has a file open for writing. st must include block locations.
+func isOpen(st *hdfs.FileStatus) bool { return st.GetLocations().GetUnderConstruction() }
 
 func isDir(st *hdfs.FileStatus) bool { return st.GetFileType().String() == "IS_DIR" }
 

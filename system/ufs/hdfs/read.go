@@ -14,6 +14,9 @@ import (
 var errErasureCoded = dfs.Errorf(dfs.UnsupportedFeature, "", "",
 	"erasure-coded files are not supported: use a directory with replication")
 
+var errOpenForWriting = dfs.Errorf(dfs.Incomplete, "", "",
+	"another program has it open for writing, so HDFS does not know its length: wait until it is closed")
+
 // Open implements ufs.Store. The reader reads the blocks that the file had when it was opened.
 func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.ReadCloser, error) {
 	if offset < 0 || length < 0 {
@@ -38,24 +41,26 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 		r.fingerprint, r.left = e.Fingerprint, min(length, max(e.Size-offset, 0))
 		if e.Dir {
 			return dfs.Errorf(dfs.IsDirectory, "", "", "only files can be read")
-		} else if r.left == 0 {
-			return nil
-		} else if st.GetEcPolicy() != nil {
+		} else if r.left > 0 && st.GetEcPolicy() != nil {
 			return errErasureCoded
 		}
 
 		// An empty read looks up the blocks by name, so check afterwards that they are those of
-		// this file.
-		if _, err := r.file.Read(nil); err != nil && err != io.EOF {
+		// this file. For an open file it also asks a DataNode, whose error does not matter.
+		_, lookupErr := r.file.Read(nil)
+		now, err := c.stat(s.name(p))
+		switch {
+		case err != nil:
 			return err
+		case isOpen(now):
+			return errOpenForWriting
+		case lookupErr != nil && lookupErr != io.EOF:
+			return lookupErr
+		case entryOf(p, now).Fingerprint != r.fingerprint:
+			return dfs.Errorf(dfs.Unavailable, "", "", "the file changed while it was being opened: try again")
 		}
 
-		now, err := c.stat(s.name(p))
-		if err == nil && entryOf(p, now).Fingerprint != r.fingerprint {
-			return dfs.Errorf(dfs.Unavailable, "", "", "the file changed while it was being opened: try again")
-		} else if err == nil {
-			_, err = r.file.Seek(offset, io.SeekStart)
-		}
+		_, err = r.file.Seek(min(offset, e.Size), io.SeekStart)
 		return err
 	})
 	if err != nil {

@@ -57,6 +57,23 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 	return &reader{s: s, ctx: ctx, f: f, fd: fd, r: io.NewSectionReader(f, offset, length), path: path, opened: st}, nil
 }
 
+// HasWriter implements ufs.WriterDetector.
+func (s *Store) HasWriter(ctx context.Context, path string) bool {
+	dir, name, err := s.openParent(ctx, "open", path, forReading)
+	if err != nil {
+		return false
+	}
+	defer dir.close()
+
+	fd, err := dir.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = unix.Close(fd) }()
+
+	return hasWriter(fd)
+}
+
 // reader reads a range of an open file, without buffering.
 type reader struct {
 	s      *Store

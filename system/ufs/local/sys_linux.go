@@ -66,6 +66,26 @@ func (d directory) isNFS() bool {
 	return unix.Fstatfs(d.fd, &fs) == nil && fs.Type == unix.NFS_SUPER_MAGIC
 }
 
+// hasWriter reports whether a process of this machine has the file fd open for writing, in which
+// case the kernel refuses a read lease. Only the file's owner and root may ask for one.
+func hasWriter(fd int) bool {
+	var fs unix.Statfs_t
+	if unix.Fstatfs(fd, &fs) != nil {
+		return false
+	}
+
+	switch uint32(fs.Type) {
+	case unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, unix.SMB2_SUPER_MAGIC:
+		return false // These also refuse a lease whenever the server has not delegated the file.
+	}
+
+	_, err := unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_RDLCK)
+	if err == nil {
+		_, _ = unix.FcntlInt(uintptr(fd), unix.F_SETLEASE, unix.F_UNLCK) // Closing fd ends it too.
+	}
+	return errors.Is(err, unix.EAGAIN)
+}
+
 // nfsOptions returns nil unless d is on NFS.
 func (d directory) nfsOptions() nfsOptions {
 	st, err := fstat(d.fd)

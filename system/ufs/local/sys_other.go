@@ -31,6 +31,8 @@ func dropCachedListing(int) {}
 
 func (directory) isNFS() bool { return false }
 
+func hasWriter(int) bool { return false }
+
 func (directory) nfsOptions() nfsOptions { return nil }
 
 func (directory) syncUnreadable() error { return unix.EACCES }

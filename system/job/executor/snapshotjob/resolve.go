@@ -143,7 +143,7 @@ func (c *creation) prepare(it *item) error {
 		it.skip = "it has the under store's own snapshots"
 	case s.Type == dfs.TypeSpecial:
 		it.skip = "it is a special file"
-	case s.Type == dfs.TypeFile && !s.Completed:
+	case s.Type == dfs.TypeFile && !s.Completed, s.OpenInStore():
 		it.skip = "it is being written"
 	case s.Unreadable:
 		return c.errorf(dfs.PermissionDenied, c.absolute(it.path),

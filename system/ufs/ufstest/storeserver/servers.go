@@ -171,15 +171,18 @@ func (s *Server) startHDFS(ctx context.Context) error {
 		})
 	}
 
-	s.OutageKind, s.Outage = "failover, DataNode restart", func(ctx context.Context) error {
-		for _, command := range []string{"failover", "restart-datanode"} {
-			if _, err := fmt.Fprintln(p.stdin, command); err != nil {
-				return err
-			} else if err := await(ctx); err != nil {
-				return err
-			}
+	s.Command = func(ctx context.Context, command string) error {
+		if _, err := fmt.Fprintln(p.stdin, command); err != nil {
+			return err
 		}
-		return nil
+		return await(ctx)
+	}
+
+	s.OutageKind, s.Outage = "failover, DataNode restart", func(ctx context.Context) error {
+		if err := s.Command(ctx, "failover"); err != nil {
+			return err
+		}
+		return s.Command(ctx, "restart-datanode")
 	}
 	return await(ctx)
 }

@@ -51,6 +51,8 @@ type Server struct {
 	// Outage makes the server fail, and returns when it works again. OutageKind says how it fails.
 	Outage     func(context.Context) error
 	OutageKind string
+	// Command has HDFS run a command of scripts/MiniCluster.java. It is nil for other servers.
+	Command func(ctx context.Context, command string) error
 	// Memcached is the address of the cache for Swift's tokens, and KeystoneURL is that of its
 	// Keystone.
 	Memcached, KeystoneURL string

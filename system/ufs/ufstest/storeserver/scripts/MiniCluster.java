@@ -1,7 +1,11 @@
 import java.io.BufferedReader;
 import java.io.File;
 import java.io.InputStreamReader;
+import java.util.HashMap;
+import java.util.Map;
 import org.apache.hadoop.conf.Configuration;
+import org.apache.hadoop.fs.FSDataOutputStream;
+import org.apache.hadoop.fs.FileSystem;
 import org.apache.hadoop.fs.Path;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.hdfs.HdfsConfiguration;
@@ -35,6 +39,7 @@ public class MiniCluster {
     cluster.transitionToActive(active);
     cluster.getFileSystem(active).setPermission(new Path("/"), new FsPermission((short) 0777));
 
+    Map<String, FSDataOutputStream> open = new HashMap<>();
     BufferedReader commands = new BufferedReader(new InputStreamReader(System.in));
     System.out.println("ready");
     for (String command; (command = commands.readLine()) != null; System.out.println("ready")) {
@@ -45,6 +50,17 @@ public class MiniCluster {
         active = 1 - active;
       } else if (command.equals("restart-datanode")) {
         cluster.restartDataNode(0, true);
+      } else if (command.startsWith("flush ")) { // flush BYTES PATH creates or reopens PATH, and keeps it open.
+        String[] words = command.split(" ", 3);
+        if (!open.containsKey(words[2])) {
+          FileSystem fs = cluster.getFileSystem(active);
+          Path path = new Path(words[2]);
+          open.put(words[2], fs.exists(path) ? fs.append(path) : fs.create(path, (short) 2));
+        }
+        open.get(words[2]).write("x".repeat(Integer.parseInt(words[1])).getBytes());
+        open.get(words[2]).hflush();
+      } else if (command.startsWith("close ")) {
+        open.remove(command.split(" ", 2)[1]).close();
       } else {
         throw new IllegalArgumentException(command);
       }

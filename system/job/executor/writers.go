@@ -1,0 +1,89 @@
+package executor
+
+import (
+	"context"
+	"errors"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// errOpenInStore is the cause of the error for a file that another program is writing in the under
+// store. A job does not retry such a file, because a log can stay open for days.
+var errOpenInStore = errors.New("another program has it open for writing in the under store")
+
+func (t *attempt) errOpen(s *dfs.FileStatus) error {
+	return &dfs.Error{
+		Kind: dfs.Incomplete, Op: t.job.Spec.Kind, Path: string(s.Path), Err: errOpenInStore,
+		Detail: "it was skipped, because " + errOpenInStore.Error() + ": try again when it is closed",
+	}
+}
+
+// checkNoWriter returns Incomplete if removing s would lose what another program is writing to it.
+func (t *attempt) checkNoWriter(ctx context.Context, s *dfs.FileStatus) error {
+	if s.Fingerprint == "" && s.Type == dfs.TypeFile && s.Persist == dfs.Persisted {
+		// The master hides the fingerprint from a user who may remove the file, but not read it.
+		whole, err := t.superuser.Stat(ctx, string(s.Path), noSync())
+		if err != nil {
+			return err
+		}
+		s = whole
+	}
+
+	if s.OpenInStore() || t.writers.has(ctx, s) {
+		return t.errOpen(s)
+	}
+	return nil
+}
+
+// writerFinder asks under stores whether their files are open for writing. It opens each store only
+// once, and is safe for concurrent use.
+type writerFinder struct {
+	open func(context.Context, dfs.MountID) (ufs.Store, func(), error)
+
+	mu        *host.Mutex
+	detectors map[dfs.MountID]ufs.WriterDetector // nil for a store that is not one
+	releases  []func()
+}
+
+// has reports whether the under store knows of a writer of s. A nil finder knows of none.
+func (f *writerFinder) has(ctx context.Context, s *dfs.FileStatus) bool {
+	if f == nil || s.Type != dfs.TypeFile || s.Persist != dfs.Persisted || s.ObjectStore != "" {
+		return false
+	}
+
+	detector := f.detector(ctx, s.MountID)
+	return detector != nil && detector.HasWriter(ctx, s.UfsPath)
+}
+
+// detector returns nil if the store cannot be opened, because a job-worker need not reach it.
+func (f *writerFinder) detector(ctx context.Context, mount dfs.MountID) ufs.WriterDetector {
+	if f.mu.Lock(ctx) != nil {
+		return nil // The removal fails too.
+	}
+	defer f.mu.Unlock()
+
+	detector, tried := f.detectors[mount]
+	if tried {
+		return detector
+	}
+
+	if store, release, err := f.open(ctx, mount); err == nil {
+		f.releases = append(f.releases, release)
+		detector, _ = ufs.As[ufs.WriterDetector](store)
+	}
+	f.detectors[mount] = detector
+	return detector
+}
+
+// newWriterFinder returns a finder that the caller must close.
+func newWriterFinder(c Config) *writerFinder {
+	return &writerFinder{open: c.OpenStore, mu: host.NewMutex(c.Host), detectors: map[dfs.MountID]ufs.WriterDetector{}}
+}
+
+func (f *writerFinder) close() {
+	for _, release := range f.releases {
+		release()
+	}
+}
