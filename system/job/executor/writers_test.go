@@ -50,6 +50,7 @@ func testOpenFilesStay(t *testing.T) {
 	} {
 		_, err := api.PutPolicy(ctx, p, "")
 		s.must(err)
+
 		testenv.Until(t, "the policy run has failed", func() bool {
 			set, err := api.Policies(ctx)
 			s.must(err)

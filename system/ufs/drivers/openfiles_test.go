@@ -98,8 +98,8 @@ func (f *openFiles) expectCopies(dir string, others map[string]string) {
 	}
 }
 
-// testOpenFiles checks that nothing copies, records or removes a part of a file that Hadoop's client
-// has flushed but not closed, and that the whole file is available once it is closed.
+// testOpenFiles checks that nothing copies, records or removes a part of a file that Hadoop's
+// client has flushed but not closed, and that the whole file is available once it is closed.
 func (c cluster) testOpenFiles(t *testing.T, s *server) {
 	all := slices.Sorted(maps.Keys(flushed))
 
@@ -118,6 +118,7 @@ func (c cluster) testOpenFiles(t *testing.T, s *server) {
 		f := c.newOpenFiles(t, s)
 		f.refused(all, "fs", "load", f.dir)
 		f.refused(all, "fs", "cp", "-rT", f.dir+"/d", f.dir+"-cold/d")
+
 		mount := c.fuse(t) + f.dir + "/d/"
 		for _, name := range all {
 			f.refused(nil, "fs", "cat", f.dir+"/d/"+name)

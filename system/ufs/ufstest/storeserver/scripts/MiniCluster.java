@@ -19,6 +19,12 @@ import org.apache.hadoop.security.UserGroupInformation;
  */
 public class MiniCluster {
   public static void main(String[] args) throws Exception {
+    // The cluster's threads would keep the process alive after a failed command, and the test would wait for it.
+    Thread.currentThread().setUncaughtExceptionHandler((thread, e) -> {
+      e.printStackTrace();
+      Runtime.getRuntime().halt(1);
+    });
+
     Configuration conf = new HdfsConfiguration();
     conf.set("dfs.blocksize", "4m");
     conf.set("dfs.namenode.acls.enabled", "true");
