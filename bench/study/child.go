@@ -135,7 +135,7 @@ func simulate(in io.Reader) ([]byte, error) {
 
 	return json.Marshal(Outcome{
 		History: report.History, Phases: report.Phases, SimulatedSeconds: report.Simulated.Seconds(),
-		WallSeconds: report.Wall.Seconds(), PeakBytes: report.PeakMemory,
+		WallSeconds: report.Wall.Seconds(), PeakBytes: report.PeakMemory, Warnings: report.Warnings,
 	})
 }
 

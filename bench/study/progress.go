@@ -36,11 +36,16 @@ func newProgress(out io.Writer, pending, total int) *progress {
 func (p *progress) finished(r Run, o *Outcome) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+
 	p.done++
 	result := "FAILED"
 	if o != nil {
 		result = fmt.Sprintf("%.1f s, %s", o.WallSeconds, Gigabytes(int64(o.PeakBytes)))
+		for _, warning := range o.Warnings {
+			result += "\n  WARNING " + warning
+		}
 	}
+
 	_ = p.bar.Clear() // Drawing errors are harmless.
 	fmt.Fprintf(p.out, "[%d/%d] %v: %s\n", p.done, p.total, r, result)
 	_ = p.bar.Add(1)

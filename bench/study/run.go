@@ -40,9 +40,10 @@ func (o Options) withDefaults() Options {
 
 // Outcome is the result of a successful run.
 type Outcome struct {
-	Program string          `json:"program"` // a hash of the executable
-	History string          `json:"history"`
-	Phases  []measure.Phase `json:"phases"`
+	Program  string          `json:"program"` // a hash of the executable
+	History  string          `json:"history"`
+	Phases   []measure.Phase `json:"phases"`
+	Warnings []string        `json:"warnings,omitempty"` // see measure.Report
 
 	// The remaining fields describe the cost of the run. WallSeconds and PeakBytes are not
 	// deterministic.

@@ -50,6 +50,7 @@ func (r *run) startGenerator(seed uint64) error {
 		}
 
 		r.meter.End()
+		r.workloadEnd = min(r.workloadEnd, r.World.Sched.Elapsed())
 		r.Working--
 	})
 	return nil

@@ -49,8 +49,9 @@ type run struct {
 
 	nextOperation func(*user.User) string
 
-	generatorErr    error // why Scenario.Workload has not succeeded
-	snapshotPending bool  // the clients wait for Scenario.DatasetSnapshot
+	workloadEnd     time.Duration // Scenario.Duration, or when Scenario.Workload has ended
+	generatorErr    error         // why Scenario.Workload has not succeeded
+	snapshotPending bool          // the clients wait for Scenario.DatasetSnapshot
 }
 
 // Run runs a scenario. Incorrect cluster behavior is reported in Report.Violations. An error means
@@ -113,7 +114,28 @@ func Run(ctx context.Context, s *spec.Scenario, o Options) (*measure.Report, err
 	}
 
 	r.meter.Finish()
+	r.meter.Report.Warnings = r.warnings()
 	return r.meter.Report, err
+}
+
+// warnings describes what the finished run was meant to test but did not.
+func (r *run) warnings() (warnings []string) {
+	for i, f := range r.Spec.Faults {
+		if f.At >= r.workloadEnd {
+			warnings = append(warnings, fmt.Sprintf(
+				"fault %d (%s at %v) never fired during the workload, which ended at %v: "+
+					"lower its at, or lengthen the workload", i+1, f.Kind, f.At, r.workloadEnd.Round(time.Millisecond)))
+		}
+	}
+
+	succeeded := 0
+	for _, k := range r.meter.Report.Kinds {
+		succeeded += k.Count - k.Failed
+	}
+	if succeeded == 0 && len(r.users.All) > 0 {
+		warnings = append(warnings, "no operation succeeded, so the run shows nothing about their results")
+	}
+	return warnings
 }
 
 // newRun creates the parts of a run. It does not advance the simulation.
@@ -127,6 +149,7 @@ func newRun(s *spec.Scenario, w *world.World, o Options) *run {
 	}
 
 	r := &run{State: state.New(s, w, o.Log), users: &user.Population{}, nextOperation: o.nextOperation}
+	r.workloadEnd = s.Duration
 	r.meter = measure.NewMeter(r.State, o.Seed, r.users.BytesRead)
 	r.injector = faults.NewInjector(r.State, r.users, r.meter.RecordFault)
 	r.checker = checks.New(r.State, r.users)

@@ -38,6 +38,8 @@ type Report struct {
 	Buggify        map[string]int             `json:"buggify,omitempty"`    // hit count of each buggify point
 	Violations     []string                   `json:"violations"`
 	ViolationCount int                        `json:"violationCount"`
+	// Warnings say what the run was meant to test but did not.
+	Warnings []string `json:"warnings,omitempty"`
 	// Settled is set if the scenario ends with a final check of all files.
 	Settled bool           `json:"settled"`
 	Oracle  string         `json:"oracle,omitempty"` // the oracle that reported the first violation
@@ -167,6 +169,9 @@ func (r *Report) Print(w io.Writer) error {
 		fmt.Fprintln(w, "responses were checked as they arrived; set settle in the scenario to add a final check")
 	}
 
+	for _, warning := range r.Warnings {
+		fmt.Fprintf(w, "WARNING %s\n", warning)
+	}
 	for _, v := range r.Violations {
 		fmt.Fprintf(w, "VIOLATION %s\n", v)
 	}
