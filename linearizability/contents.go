@@ -22,7 +22,9 @@ const (
 	// scratchTimeout limits the removal of the scratch directory through one target.
 	scratchTimeout = 10 * time.Minute
 	probeTimeout   = 30 * time.Second // limits its creation, and the first request of its removal
-	marker         = "README"         // the name of the first file in the scratch directory
+	// maxOvertime limits how long a run continues after its duration to cover every workload.
+	maxOvertime = time.Minute
+	marker      = "README" // the name of the first file in the scratch directory
 )
 
 // RunTargets records a history of file contents and writes it to out. All targets must lead to the
@@ -58,18 +60,21 @@ func newContentsRun(cfg Config, targets int, out io.Writer) *contentsRun {
 func (r *contentsRun) now() int64 { return int64(time.Since(r.start)) }
 
 // run runs the clients in dir. The first third of the run has no faults, because races between
-// writers are most frequent while all of them are up.
+// writers are most frequent while all of them are up. If the targets are slow, the run continues
+// without faults until every workload has had its turn.
 func (r *contentsRun) run(ctx context.Context, targets []*target.Target, dir string) error {
 	cfg := r.cfg
 	loadCtx, stop := context.WithCancel(ctx)
 	defer stop()
 
+	covered := make(chan struct{})
 	loadErr := make(chan error, 1)
 	go func() {
 		defer stop()
 		loadErr <- load.RunFiles(loadCtx, load.FilesConfig{
 			Host: host.NewReal(), Seed: cfg.Seed, Targets: targets, Dir: dir, Groups: cfg.Groups, Clients: cfg.Clients,
 			Workloads: cfg.Workloads, Delete: cfg.Delete, Record: r.record, Now: r.now, ThinkTime: cfg.ThinkTime,
+			Covered: covered,
 		})
 	}()
 
@@ -89,6 +94,15 @@ func (r *contentsRun) run(ctx context.Context, targets []*target.Target, dir str
 	<-faultCtx.Done()
 	injecting.Wait()
 	wait(loadCtx, settleTime)
+
+	select {
+	case <-covered:
+	case <-loadCtx.Done():
+	case <-time.After(maxOvertime):
+		errs = append(errs, fmt.Errorf("some workloads had hardly run after %v: raise --duration, or name fewer "+
+			"--workloads", cfg.Duration+maxOvertime))
+	}
+
 	stop()
 	return errors.Join(errors.Join(errs...), <-loadErr, ctx.Err())
 }

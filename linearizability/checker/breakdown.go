@@ -2,7 +2,6 @@ package checker
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 
@@ -16,50 +15,67 @@ type Workload struct {
 	Verdict   string   `json:"verdict"`
 	Illegal   []string `json:"-"` // its part of Report.Illegal
 	Undecided []string `json:"-"` // its part of Report.Undecided
+	// Untested names the operations that the workload needs, but that have not succeeded.
+	Untested []string `json:"untested,omitempty"`
 }
 
 // workloads groups the checked subjects by workload, and sorts the result by name.
-func (r *Report) workloads(bySubject map[string][]*history.Op) []Workload {
-	byName := map[string]Workload{}
+func (r *Report) workloads(bySubject map[string][]*history.Op) (all []Workload) {
+	subjects := map[string][]string{}
 	for _, subject := range slices.Sorted(maps.Keys(bySubject)) {
 		name := history.Workload(subject)
-		w := byName[name]
-		w.Name = name
-		w.Subjects++
-		for _, o := range bySubject[subject] {
-			w.add(o)
+		subjects[name] = append(subjects[name], subject)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(subjects)) {
+		w := Workload{Name: name}
+		succeeded := map[string]bool{}
+		for _, subject := range subjects[name] {
+			w.Subjects++
+			for _, o := range bySubject[subject] {
+				w.add(o)
+				if o.Result == history.OK {
+					succeeded[kindOf(o)] = true
+				}
+			}
+
+			switch {
+			case slices.Contains(r.Illegal, subject):
+				w.Illegal = append(w.Illegal, subject)
+			case slices.Contains(r.Undecided, subject):
+				w.Undecided = append(w.Undecided, subject)
+			}
 		}
 
-		switch {
-		case slices.Contains(r.Illegal, subject):
-			w.Illegal = append(w.Illegal, subject)
-		case slices.Contains(r.Undecided, subject):
-			w.Undecided = append(w.Undecided, subject)
-		}
-
+		w.Untested = r.unmetNeeds(name, succeeded)
 		switch {
 		case len(w.Illegal) > 0:
 			w.Verdict = Violation
-		case len(w.Undecided) > 0:
+		case len(w.Undecided) > 0 || len(w.Untested) > 0:
 			w.Verdict = Undecided
 		default:
 			w.Verdict = Linearizable
 		}
-		byName[name] = w
+		all = append(all, w)
 	}
-	return slices.SortedFunc(maps.Values(byName), func(a, b Workload) int { return cmp.Compare(a.Name, b.Name) })
+	return all
+}
+
+// kindOf returns Op.Kind, followed by " new" for history.OnlyNew.
+func kindOf(o *history.Op) string {
+	if o.Only == history.OnlyNew {
+		return o.Kind + " " + o.Only
+	}
+	return o.Kind
 }
 
 // TargetCount counts the operations of one kind through one target.
 type TargetCount struct {
 	Target string `json:"target"`
-	Kind   string `json:"kind"` // Op.Kind, followed by " new" for history.OnlyNew
+	Kind   string `json:"kind"` // see kindOf
 	Count
 	Error string `json:"error,omitempty"` // the message of the last error
 }
-
-// minAttempts is the number of attempts among which one must succeed.
-const minAttempts = 100
 
 // targetCounts counts the operations that have a target, sorted by target and kind.
 func targetCounts(ops []*history.Op) []TargetCount {
@@ -69,11 +85,7 @@ func targetCounts(ops []*history.Op) []TargetCount {
 			continue
 		}
 
-		kind := o.Kind
-		if o.Only == history.OnlyNew {
-			kind += " " + o.Only
-		}
-
+		kind := kindOf(o)
 		key := [2]string{o.Target, kind}
 		c := counts[key]
 		c.Target = o.Target
@@ -86,26 +98,4 @@ func targetCounts(ops []*history.Op) []TargetCount {
 	return slices.SortedFunc(maps.Values(counts), func(a, b TargetCount) int {
 		return cmp.Or(cmp.Compare(a.Target, b.Target), cmp.Compare(a.Kind, b.Kind))
 	})
-}
-
-// Untested describes what the history should have tested but did not. A target that refuses an
-// operation every time is trivially linearizable, so the verdict is then Undecided.
-func (r *Report) Untested() (problems []string) {
-	if r.Operations.All == 0 {
-		return []string{"the history is empty"}
-	}
-
-	succeeded := map[string]bool{}
-	for _, c := range r.Targets {
-		succeeded[c.Kind] = succeeded[c.Kind] || c.OK > 0
-	}
-
-	for _, c := range r.Targets {
-		outrun := c.Failed > 0 && succeeded[c.Kind] // A slow target can lose every race to the others.
-		if c.OK == 0 && c.All >= minAttempts && !outrun {
-			problems = append(problems,
-				fmt.Sprintf("%q through %s failed all %d times, last with: %s", c.Kind, c.Target, c.All, c.Error))
-		}
-	}
-	return problems
 }

@@ -7,8 +7,8 @@
 // # Interpreting a verdict
 //
 // Linearizable means that each subject has a sequential order that explains all results, in which
-// every operation takes effect between its call and its return. The report also counts operations
-// by outcome, because a history of mostly unknown outcomes passes trivially.
+// every operation takes effect between its call and its return. Operations that fail have such an
+// order trivially, so a workload is undecided unless the operations that test it have succeeded.
 //
 // The cost depends mainly on how many operations overlap. A subject whose check times out is
 // undecided, which is not a pass. The report names such subjects, so that they can be checked again
@@ -69,6 +69,8 @@ type Report struct {
 	CheckMemoryMiB uint64   `json:"checkMemoryMiB"`
 	Illegal        []string `json:"illegal,omitempty"`   // subjects that are not linearizable
 	Undecided      []string `json:"undecided,omitempty"` // subjects that timed out
+	// Untested describes what the history should have tested but did not.
+	Untested []string `json:"untested,omitempty"`
 	// Violations holds minimized histories for the first few subjects of each workload in Illegal.
 	Violations []*Window `json:"violations,omitempty"`
 	// Workloads has the verdict on the subjects of each workload (see history.Workload).
@@ -120,8 +122,9 @@ func Check(h *history.History, cfg Config) *Report {
 	}
 
 	r.checkSubjects(bySubject, cfg)
-	r.Workloads = r.workloads(bySubject)
 	r.Targets = targetCounts(h.Ops)
+	r.Workloads = r.workloads(bySubject)
+	r.Untested = r.untested()
 	for _, w := range r.Workloads {
 		for _, subject := range w.Illegal[:min(len(w.Illegal), maxWindows)] {
 			r.Violations = append(r.Violations, shrink(subject, bySubject[subject], cfg.Timeout))
@@ -131,7 +134,7 @@ func Check(h *history.History, cfg Config) *Report {
 	switch {
 	case len(r.Illegal) > 0:
 		r.Verdict = Violation
-	case len(r.Undecided) > 0 || len(r.Untested()) > 0:
+	case len(r.Undecided) > 0 || len(r.Untested) > 0:
 		r.Verdict = Undecided
 	default:
 		r.Verdict = Linearizable

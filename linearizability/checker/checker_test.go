@@ -49,10 +49,13 @@ func TestLinearizable(t *testing.T) {
 	h := registerHistory(500, 0)
 	h.Ops = append(h.Ops,
 		&history.Op{Kind: history.Mkdir, Subject: "tree-1", Path: "a", Call: 1, Return: 2, Result: history.Unknown},
-		&history.Op{Kind: history.Stat, Subject: "tree-1", Path: "b", Call: 1, Return: 2, Result: "not found"})
+		&history.Op{Kind: history.Stat, Subject: "tree-1", Path: "b", Call: 1, Return: 2, Result: "not found"},
+		&history.Op{Kind: history.List, Subject: "tree-1", Call: 1, Return: 2, Result: history.OK},
+		&history.Op{Kind: history.Mkdir, Subject: "tree-1", Path: "c", Call: 3, Return: 4, Result: history.OK})
+
 	r := Check(h, Config{})
-	if r.Verdict != Linearizable || r.Operations != (Count{2, 1502, 1500, 1, 1}) ||
-		r.Trees != (Count{1, 2, 0, 1, 1}) || r.Keys.All != 1500 || r.Faults["pause"] != 1 {
+	if r.Verdict != Linearizable || r.Operations != (Count{2, 1504, 1502, 1, 1}) ||
+		r.Trees != (Count{1, 4, 2, 1, 1}) || r.Keys.All != 1500 || r.Faults["pause"] != 1 {
 		t.Errorf("%+v", r)
 	}
 

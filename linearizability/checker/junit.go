@@ -4,6 +4,7 @@ import (
 	"encoding/xml"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -50,8 +51,8 @@ func (r *Report) JUnit(to io.Writer, faults []*history.Fault, runErr error) erro
 	suite := junitSuite{Name: "linearizability", Seconds: fmt.Sprintf("%.3f", r.Seconds+r.CheckSeconds)}
 	for _, w := range r.Workloads {
 		c := junitCase{Class: suite.Name, Name: w.Name}
-		switch w.Verdict {
-		case Violation:
+		switch {
+		case w.Verdict == Violation:
 			var text strings.Builder
 			for _, v := range r.Violations {
 				if history.Workload(v.Subject) == w.Name {
@@ -62,14 +63,16 @@ func (r *Report) JUnit(to io.Writer, faults []*history.Fault, runErr error) erro
 				Message: fmt.Sprintf("%d of %d subjects are not linearizable", len(w.Illegal), w.Subjects),
 				Text:    text.String(),
 			}
-		case Undecided:
+		case len(w.Untested) > 0:
+			c.Error = &junitProblem{Message: w.whyUntested()}
+		case w.Verdict == Undecided:
 			c.Error = &junitProblem{Message: fmt.Sprintf("%d of %d subjects are undecided", len(w.Undecided),
 				w.Subjects)}
 		}
 		suite.add(c)
 	}
 
-	problems := r.Untested()
+	problems := slices.Clone(r.Untested)
 	if runErr != nil {
 		problems = append(problems, runErr.Error())
 	}

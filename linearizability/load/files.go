@@ -33,6 +33,8 @@ type FilesConfig struct {
 	Record    Recorder
 	Now       func() int64 // nanoseconds since the start of the run
 	ThinkTime time.Duration
+	// Covered, if not nil, is closed once every workload has had maxFileActions actions.
+	Covered chan<- struct{}
 }
 
 // An action is what a client does next. It consists of one or two operations.
@@ -164,11 +166,14 @@ type fileSubject struct {
 type fileSubjects struct {
 	workloads []workload
 	targets   []*target.Target
+	covered   chan<- struct{} // see FilesConfig.Covered
 
 	mu      sync.Mutex
 	current []*fileSubject // by group
 	started int
-	rng     *rand.Rand
+	// owed counts the actions that each workload lacks to be covered. It has no zeros.
+	owed map[string]int
+	rng  *rand.Rand
 }
 
 // next counts an action on the group's subject, which it replaces first if it is exhausted.
@@ -186,7 +191,22 @@ func (f *fileSubjects) next(group int) *fileSubject {
 	}
 
 	s.actions++
+	f.count(s.workload.name)
 	return s
+}
+
+// count counts an action of a workload, and closes f.covered if no workload needs another.
+func (f *fileSubjects) count(workload string) {
+	if f.owed[workload] > 1 {
+		f.owed[workload]--
+		return
+	}
+
+	delete(f.owed, workload)
+	if len(f.owed) == 0 && f.covered != nil {
+		close(f.covered)
+		f.covered = nil
+	}
 }
 
 // chooseWriters returns a random subset of the targets that can write in a workload, with at least
@@ -206,8 +226,10 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 
 	subjects := &fileSubjects{
 		targets: cfg.Targets, current: make([]*fileSubject, cfg.Groups),
+		covered: cfg.Covered, owed: map[string]int{},
 		rng: rand.New(rand.NewPCG(cfg.Seed, math.MaxUint64)),
 	}
+
 	for _, w := range workloads {
 		named := slices.Contains(cfg.Workloads, w.name)
 		possible := slices.ContainsFunc(cfg.Targets, func(t *target.Target) bool { return w.includes(t, w.needs) })
@@ -216,6 +238,7 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 			return fmt.Errorf("no target has the operations of the workload %q", w.name)
 		case named, possible && len(cfg.Workloads) == 0:
 			subjects.workloads = append(subjects.workloads, w)
+			subjects.owed[w.name] = maxFileActions
 		}
 	}
 

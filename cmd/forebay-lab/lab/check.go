@@ -60,6 +60,10 @@ type checkFlags struct {
 	witness bool
 	asJSON  bool
 	out     string
+
+	// Only check run sets these minimums for the history.
+	minOperations int
+	needsFault    bool
 }
 
 // historyPartsHelp ends the help text of each check subcommand.
@@ -84,7 +88,8 @@ against your own cluster, mounted file system or S3 server.
 Every operation is recorded with its start time, end time and result. This record is called the
 history. The Porcupine checker then searches for a sequential order that explains all results.
 
-Exit codes: 0 linearizable, 2 violation, 3 undecided within --timeout, 1 any other failure.
+Exit codes: 0 linearizable, 2 violation, 3 undecided, 1 any other failure. A check is undecided
+if it exceeds --timeout, or if the operations that test a property never succeeded.
 See docs/reference/linearizability.md for the history format.`,
 	}
 
@@ -114,7 +119,7 @@ longer --timeout. HISTORY is the file of recorded operations that 'check run' wr
 ` + historyPartsHelp,
 		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check verify check-results/history.jsonl --timeout 5m --json`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0, nil) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], nil) },
 	}
 
 	c.flags(cmd)
@@ -134,7 +139,7 @@ an HTML visualization of the operations and faults involved.
 ` + historyPartsHelp,
 		Args:    cobra.ExactArgs(1),
 		Example: `  forebay-lab check report check-results/history.jsonl --out /tmp/why`,
-		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], 0, nil) },
+		RunE:    func(cmd *cobra.Command, args []string) error { return c.checkHistory(cmd, args[0], nil) },
 	}
 
 	c.flags(cmd)
@@ -147,9 +152,8 @@ an HTML visualization of the operations and faults involved.
 // history, for junit.xml.
 //
 // It returns the first of these errors: the output could not be written, the history is not
-// linearizable, the check was undecided, or the history has fewer than minOperations operations.
-// The minimum exists because a cluster that never responds is trivially linearizable.
-func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations int, runErr error) error {
+// linearizable, the check was undecided, or the history has too few operations or faults.
+func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, runErr error) error {
 	h, err := linearizability.Read(path)
 	if err != nil {
 		return err
@@ -166,12 +170,7 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 		printReport(cmd.OutOrStdout(), r)
 	}
 
-	var tooFew error
-	if r.Operations.All < minOperations {
-		tooFew = fmt.Errorf("check: the history has only %d operations, want at least %d", r.Operations.All,
-			minOperations)
-	}
-
+	tooFew := c.shortfall(h)
 	if err == nil && c.out != "" {
 		err = c.explain(cmd, h, r, errors.Join(runErr, tooFew))
 	}
@@ -184,8 +183,8 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 			codeViolation, fmt.Sprintf("check: %d of %d subjects are not linearizable; the history is in %s",
 				len(r.Illegal), r.Operations.Subjects, path),
 		}
-	case len(r.Untested()) > 0:
-		return &verdictError{codeUndecided, "check: undecided, because " + strings.Join(r.Untested(), ", and ")}
+	case len(r.Untested) > 0:
+		return &verdictError{codeUndecided, "check: undecided, because " + strings.Join(r.Untested, ", and ")}
 	case r.Verdict == checker.Undecided:
 		return &verdictError{
 			codeUndecided,
@@ -194,6 +193,19 @@ func (c *checkFlags) checkHistory(cmd *cobra.Command, path string, minOperations
 		}
 	}
 	return tooFew
+}
+
+// shortfall returns an error if h has fewer operations or faults than the flags ask for.
+func (c *checkFlags) shortfall(h *history.History) error {
+	if len(h.Ops) < c.minOperations {
+		return fmt.Errorf("check: the history has only %d operations, want at least %d", len(h.Ops), c.minOperations)
+	}
+
+	injected := slices.ContainsFunc(h.Faults, func(f *history.Fault) bool { return f.Error == "" })
+	if c.needsFault && !injected {
+		return errors.New("check: none of the requested faults was injected: raise --duration")
+	}
+	return nil
 }
 
 // explain writes junit.xml, and violation-SUBJECT.html and .txt for each violation. It prints the
@@ -276,6 +288,9 @@ func printReport(to io.Writer, r *checker.Report) {
 
 	for _, subject := range r.Undecided {
 		fmt.Fprintf(to, "  %s: undecided\n", subject)
+	}
+	for _, problem := range r.Untested {
+		fmt.Fprintf(to, "  untested: %s\n", problem)
 	}
 }
 

@@ -138,6 +138,15 @@ func TestCheckSimulated(t *testing.T) {
 	}
 }
 
+// TestCheckNeedsRequestedFaults checks that a run that ends before its first fault does not pass.
+func TestCheckNeedsRequestedFaults(t *testing.T) {
+	_, err := check(t, "run", "--target", t.TempDir(), "--duration", "2s", "--workloads", "overwrite",
+		"--fault-command", "true", "--out", t.TempDir())
+	if ExitCode(err) != 1 || !strings.Contains(err.Error(), "none of the requested faults") {
+		t.Error(err)
+	}
+}
+
 // TestCheckWithoutWitness checks that with --witness=false the checker skips the shortcut of trying
 // the journal's order, and searches the whole history with Porcupine.
 func TestCheckWithoutWitness(t *testing.T) {

@@ -53,12 +53,11 @@ files through their Go clients, gateways and FUSE mounts, and directly in the st
 // checkRun holds the flags of check run.
 type checkRun struct {
 	checkFlags
-	cfg           linearizability.Config
-	minOperations int
-	simulated     bool
-	targets       []string
-	store         string
-	deletes       string
+	cfg       linearizability.Config
+	simulated bool
+	targets   []string
+	store     string
+	deletes   string
 
 	opened []*target.Target
 }
@@ -153,7 +152,7 @@ func (c *checkRun) run(cmd *cobra.Command) error {
 	if cmd.Context().Err() != nil {
 		return runErr
 	}
-	return errors.Join(c.checkHistory(cmd, path, c.minOperations, runErr), runErr)
+	return errors.Join(c.checkHistory(cmd, path, runErr), runErr)
 }
 
 // recordFunc performs a run and writes its history.
@@ -169,6 +168,7 @@ func (c *checkRun) prepare(cmd *cobra.Command) (recordFunc, error) {
 		cfg.Seed = uint64(time.Now().UnixNano())
 	}
 
+	c.needsFault = !cfg.NoFaults && (len(cfg.Faults) > 0 || cfg.FaultCommand != "")
 	if cmd.Flags().Changed("target") || cmd.Flags().Changed("store") {
 		return c.prepareContents(cmd.Context())
 	}
