@@ -111,6 +111,7 @@ func TestHubRepositoryInCluster(t *testing.T) {
 	}
 
 	m.ok("forebay fs cat /n/config /n/weights/a.bin /m/weights/a.bin", "new-confignew-weightsold-weights")
+	m.ok("forebay fs rm -r --cache-only /n/weights; forebay fs cat /n/weights/a.bin", "new-weights")
 	m.ok("forebay fs unmount /n")
 
 	// A store that can change must not inherit the sync interval of a commit.

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -48,7 +50,7 @@ const (
 type Tracker struct {
 	mu sync.Mutex
 	// reported is a set-associative hash table of recently reported files. An entry combines the
-	// inode ID with the period of the report (see roundBits), and 0 marks a free entry. A file that
+	// file's hash with the period of the report (see roundBits), and 0 marks a free entry. A file that
 	// is evicted from the table is merely reported again.
 	reported []uint64
 	used     int
@@ -57,21 +59,26 @@ type Tracker struct {
 	overflowed map[uint64]bool
 }
 
-// An entry of Tracker.reported holds an inode ID in its upper 53 bits. Inode IDs fit in 53 bits
-// until 2038. Time is divided into periods of length Interval, and the lower roundBits hold the
-// number of the period in which the file was reported. The period number wraps after a year and a
-// half. Each file's periods start at a different offset, so that files are not all reported again
-// at once.
+// An entry of Tracker.reported holds the hash of a file in its upper 53 bits. Time is divided into
+// periods of length Interval, and the lower roundBits hold the number of the period in which the
+// file was reported. The period number wraps after a year and a half. Each file's periods start at
+// a different offset, so that files are not all reported again at once.
 const roundBits = 11
+
+// hashOf returns a hash of file that has 53 bits. It covers the location, because files with equal
+// content can have the same cache key.
+func hashOf(file *proto.FileRef) uint64 {
+	// Inode IDs are consecutive, so mix twice to spread them evenly over the table.
+	mixed := (file.Inode ^ file.Inode>>32) * 0x9e3779b97f4a7c15
+	mixed = (mixed ^ mixed>>29 ^ file.MountId) * 0xbf58476d1ce4e5b9
+	return (mixed ^ xxhash.Sum64String(file.UfsPath)) >> roundBits
+}
 
 // slot returns the entry that n.reported has for a file that was reported at time now, and the
 // index at which the file's hash bucket starts.
-func (n *Tracker) slot(inode uint64, now time.Time) (value uint64, at int) {
-	// Inode IDs are consecutive, so mix twice to spread them evenly over the table.
-	mixed := (inode ^ inode>>32) * 0x9e3779b97f4a7c15
-	mixed = (mixed ^ mixed>>29) * 0xbf58476d1ce4e5b9
-	round := (uint64(now.Unix()) + mixed>>40%uint64(Interval/time.Second)) / uint64(Interval/time.Second)
-	return inode<<roundBits | round%(1<<roundBits), int(mixed>>32) & (len(n.reported) - 1) &^ (ways - 1)
+func (n *Tracker) slot(hash uint64, now time.Time) (value uint64, at int) {
+	round := (uint64(now.Unix()) + hash>>29%uint64(Interval/time.Second)) / uint64(Interval/time.Second)
+	return hash<<roundBits | round%(1<<roundBits), int(hash>>21) & (len(n.reported) - 1) &^ (ways - 1)
 }
 
 // Add records a read of file at time now, and reports whether there is something new to report. It
@@ -88,7 +95,7 @@ func (n *Tracker) Add(now time.Time, file *proto.FileRef) bool {
 		n.reported = make([]uint64, minSlots)
 	}
 
-	value, at := n.slot(file.Inode, now)
+	value, at := n.slot(hashOf(file), now)
 	if slices.Contains(n.reported[at:at+ways], value) {
 		return false
 	}

@@ -53,6 +53,17 @@ func TestTracker(t *testing.T) {
 	}
 }
 
+// TestFilesWithOneKey checks that files that share cached content are each reported.
+func TestFilesWithOneKey(t *testing.T) {
+	var n Tracker
+	n.Add(began, &proto.FileRef{Inode: 7, MountId: 1, UfsPath: "a"})
+	n.Add(began, &proto.FileRef{Inode: 7, MountId: 1, UfsPath: "b"})
+	n.Add(began, &proto.FileRef{Inode: 7, MountId: 2, UfsPath: "a"})
+	if reported, _ := drain(&n); reported[7] != 3 {
+		t.Errorf("%d of 3 files were reported", reported[7])
+	}
+}
+
 // TestUnacknowledgedAreKept checks that unacknowledged accesses are returned again, in order.
 func TestUnacknowledgedAreKept(t *testing.T) {
 	var n Tracker

@@ -18,7 +18,7 @@ import (
 // A flag's last report is either checked against the final namespace, or followed by rule 1. A flag
 // without a report is clear, and its file was not pinned as of the worker's filter.
 //
-// A version is pinned if its file or any dataset snapshot pins it.
+// A version is pinned if any file with its key, or any dataset snapshot, pins it.
 
 // SendPinChange tells all workers about a change.
 func (m *Manager) SendPinChange(c namespace.PinChange) {
@@ -36,7 +36,7 @@ func (m *Manager) SendPinChange(c namespace.PinChange) {
 	m.Workers.Broadcast(proto.WorkerCommand_PIN, dfs.FileVersion{Inode: c.Inode, Version: c.After})
 }
 
-// release broadcasts UNPIN or FREE for f, but spares the versions that dataset snapshots pin. If f
+// release broadcasts UNPIN or FREE for f, but spares the versions that have a shared pin. If f
 // stands for all versions and includes such a one, the command names only the version current, and
 // reports correct the flags of the others.
 func (m *Manager) release(action proto.WorkerCommand_Action, f dfs.FileVersion, current uint64) {
@@ -51,7 +51,8 @@ func (m *Manager) release(action proto.WorkerCommand_Action, f dfs.FileVersion, 
 	}
 }
 
-// HasSharedPin reports whether a dataset snapshot pins f, or the state cannot be read.
+// HasSharedPin reports whether a dataset snapshot or a file with the shared key f pins f, or the
+// state cannot be read.
 func (m *Manager) HasSharedPin(f dfs.FileVersion) bool {
 	pinned, err := m.State.HasSharedPin(f, 0)
 	return pinned || err != nil

@@ -19,8 +19,7 @@ type table struct {
 	used    int
 }
 
-// entry is a slot of the table. It stores the fields of the block ID separately in order to fit in
-// 32 bytes.
+// entry is a slot of the table. With a dfs.BlockID, padding would make it larger than 32 bytes.
 type entry struct {
 	file    dfs.FileVersion
 	index   uint32

@@ -106,7 +106,7 @@ func (e *Evaluator) accessed(f *proto.FileAccess) (*inodestore.Inode, error) {
 			if err != nil && !dfs.IsKind(err, dfs.NotDirectory) {
 				return nil, err
 			}
-			if err == nil && found.inode != nil && uint64(found.inode.ID) == f.Inode {
+			if err == nil && found.inode != nil && uint64(CacheKey(found.inode).Inode) == f.Inode {
 				return found.inode, nil
 			}
 		}

@@ -227,7 +227,7 @@ func (m *StateMachine) putEndedEpochs(b inodestore.Batch) {
 // effects without interpreting them, so an older build would not notice data that it does not
 // understand. A feature that logs such data needs a new version and a call of RequireVersion. A new
 // cluster starts at its first leader's LatestVersion, and only Upgrade raises it.
-type Version uint64
+type Version uint32
 
 // The cluster versions. The values are persistent, so only append to the list.
 const (

@@ -28,7 +28,7 @@ const (
 
 const opPinSnapshot = "change pins in"
 
-// metaPinRecords is the key in TableMeta of the number of records in TableSharedPin.
+// metaPinRecords is the key in TableMeta of the number of snapshots' records in TableSharedPin.
 var metaPinRecords = []byte("snapshot-pins")
 
 // treeID identifies a pinned tree of a dataset snapshot.

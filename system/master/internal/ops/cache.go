@@ -28,7 +28,13 @@ func free(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *pro
 	}
 
 	overridesAll := op.Force && r.Identity.Superuser(c.Superuser) // A snapshot may be another user's.
-	kept := c.Blocks.HasSharedPin(namespace.CacheKey(n)) && !overridesAll
+	key := namespace.CacheKey(n)
+	if n.Pinned && key.Inode != n.ID && !overridesAll {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "free", string(p),
+			"it is pinned, and other files may share its cached data: unpin it first")
+	}
+
+	kept := c.Blocks.HasSharedPin(key) && !overridesAll
 	if kept || n.Persist != dfs.Persisted {
 		return &proto.Result{}, nil
 	}

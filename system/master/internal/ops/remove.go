@@ -58,11 +58,11 @@ func removeThrough(
 	}, p)
 }
 
-// onlyVersion makes r conditional on an inode and version, unless inode is 0.
+// onlyVersion makes r conditional on the cache key of a file, unless inode is 0.
 func onlyVersion(r *namespace.Request, inode uint64, version uint64) {
 	if inode != 0 {
 		r.OnlyIf = func(n *inodestore.Inode) bool {
-			return uint64(n.ID) == inode && n.Version == version && !n.Writing
+			return namespace.CacheKey(n) == dfs.FileVersion{Inode: dfs.InodeID(inode), Version: version} && !n.Writing
 		}
 	}
 }
