@@ -164,7 +164,7 @@ func (a *attempt) reason() string {
 // describeFailure does not name the failing file, because the reader may have no right to list it.
 func describeFailure(dir dfs.Path) string {
 	return "an earlier file below " + string(dir) + " that cannot be persisted: " +
-		"find that file with 'forebay fs persist --status', and repair or remove it"
+		"'forebay fs persist --status' shows that file and what to do"
 }
 
 // addBarrier adds b to the barriers that are moved. The caller holds p.mu.
@@ -218,30 +218,40 @@ func (p *Persister) moveBarriers() bool {
 	return len(p.barriers) > 0
 }
 
-// isAlone reports whether the totals of b's directory show that b has nothing to wait for. That
-// spares most barriers the search of the queue.
+// isAlone reports whether a short search of b's directory shows that b has nothing to wait for.
+// So the backlog of other directories delays only the barriers of large trees.
 func (p *Persister) isAlone(b *barrier) (alone bool) {
-	_ = p.State.View(func(r inodestore.Reader) error { // After an error, the search decides.
+	_ = p.State.View(func(r inodestore.Reader) error { // After an error, the search of the queue decides.
 		dir, _, _, err := p.State.PeekLocked(b.dir())
-		if err != nil || dir == nil {
-			alone = err == nil
-			return err
-		}
-
-		usage, err := namespace.UsageOf(r, dir)
-		if err != nil {
-			return err
-		}
-
-		own, _, _, err := p.State.PeekLocked(b.Path)
-		isCounted := own != nil && !own.IsDir() && own.Persist != dfs.Persisted
-		if isCounted && !b.waitsFor(namespace.File{Path: b.Path, Inode: own}) {
-			usage.Unpersisted--
-		}
-		alone = usage.Unpersisted == 0
+		budget := buggifySmallPage.Bound(p.Host, PageSize, 1)
+		alone = err == nil && (dir == nil || !b.mayWaitFor(r, namespace.File{Path: b.dir(), Inode: dir}, &budget))
 		return err
 	})
 	return alone
+}
+
+// mayWaitFor reports whether b waits for f or a file below it. It also returns true if it cannot
+// tell by reading *budget entries, which it counts down.
+func (b *barrier) mayWaitFor(r inodestore.Reader, f namespace.File, budget *int) bool {
+	if !f.Inode.IsDir() {
+		return b.waitsFor(f)
+	}
+	if usage, err := namespace.UsageOf(r, f.Inode); err != nil || usage.Unpersisted == 0 {
+		return err != nil
+	}
+
+	var children []namespace.File
+	err := r.List(f.Inode.ID, "", func(child *inodestore.Inode) bool {
+		if child.IsDir() || child.Persist == dfs.ToBePersisted {
+			children = append(children, namespace.File{Path: f.Path.Join(child.Name), Inode: child})
+		}
+		*budget--
+		return *budget >= 0
+	})
+	if err != nil || *budget < 0 {
+		return true
+	}
+	return slices.ContainsFunc(children, func(child namespace.File) bool { return b.mayWaitFor(r, child, budget) })
 }
 
 // isStillBlocked reports whether b must stay where it has stopped. If not, it clears b.blocker.
