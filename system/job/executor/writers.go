@@ -31,10 +31,11 @@ func (t *attempt) checkNoWriter(ctx context.Context, s *dfs.FileStatus) error {
 		s = whole
 	}
 
-	if s.OpenInStore() || t.writers.has(ctx, s) {
+	open, err := t.writers.has(ctx, s)
+	if open || s.OpenInStore() {
 		return t.errOpen(s)
 	}
-	return nil
+	return err
 }
 
 // writerFinder asks under stores whether their files are open for writing. It opens each store only
@@ -48,33 +49,40 @@ type writerFinder struct {
 }
 
 // has reports whether the under store knows of a writer of s. A nil finder knows of none.
-func (f *writerFinder) has(ctx context.Context, s *dfs.FileStatus) bool {
+func (f *writerFinder) has(ctx context.Context, s *dfs.FileStatus) (bool, error) {
 	if f == nil || s.Type != dfs.TypeFile || s.Persist != dfs.Persisted || s.ObjectStore != "" {
-		return false
+		return false, nil
 	}
 
-	detector := f.detector(ctx, s.MountID)
-	return detector != nil && detector.HasWriter(ctx, s.UfsPath)
+	detector, err := f.detector(ctx, s.MountID)
+	if err != nil {
+		return false, dfs.Wrap(err, "look for writers of", string(s.Path))
+	}
+	return detector != nil && detector.HasWriter(ctx, s.UfsPath), nil
 }
 
-// detector returns nil if the store cannot be opened, because a job-worker need not reach it.
-func (f *writerFinder) detector(ctx context.Context, mount dfs.MountID) ufs.WriterDetector {
-	if f.mu.Lock(ctx) != nil {
-		return nil // The removal fails too.
+// detector returns nil for a store that this machine cannot open, because a job-worker need not
+// reach it. It returns an error if the masters did not answer.
+func (f *writerFinder) detector(ctx context.Context, mount dfs.MountID) (ufs.WriterDetector, error) {
+	if err := f.mu.Lock(ctx); err != nil {
+		return nil, err
 	}
 	defer f.mu.Unlock()
 
 	detector, tried := f.detectors[mount]
 	if tried {
-		return detector
+		return detector, nil
 	}
 
-	if store, release, err := f.open(ctx, mount); err == nil {
+	switch store, release, err := f.open(ctx, mount); {
+	case err == nil:
 		f.releases = append(f.releases, release)
 		detector, _ = ufs.As[ufs.WriterDetector](store)
+	case dfs.KindOf(err).Retryable():
+		return nil, err
 	}
 	f.detectors[mount] = detector
-	return detector
+	return detector, nil
 }
 
 // newWriterFinder returns a finder that the caller must close.
