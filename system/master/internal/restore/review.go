@@ -223,6 +223,8 @@ func (r *Review) findFiles(ctx context.Context, from string, limit int) ([]order
 		modified := f.Inode.ModTime.UTC()
 		detail := fmt.Sprintf("write %d bytes from %s to the under store",
 			f.Inode.Length, modified.Format(time.RFC3339))
+		detail += fmt.Sprintf("; if discarded, an object at this path is shown with mode %04o, owner %s:%s",
+			f.Inode.Mode, f.Inode.Owner, f.Inode.Group)
 
 		end := func(release bool) error {
 			if !release {
