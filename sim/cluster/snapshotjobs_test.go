@@ -304,7 +304,8 @@ func TestSnapshotJobInForeignDirectory(t *testing.T) {
 	}
 }
 
-// TestRestoreWidensNoAccess has the superuser restore a snapshot of a user who may only read.
+// TestRestoreWidensNoAccess has the superuser restore a snapshot of a user who does not own the
+// files.
 func TestRestoreWidensNoAccess(t *testing.T) {
 	for mode, want := range map[uint32]string{
 		0o444: "bob 600, bob 664, root 755, root 644", 0o400: "root 600, root 600, root 700, root 600",
@@ -312,7 +313,10 @@ func TestRestoreWidensNoAccess(t *testing.T) {
 		r := newSnapshotRig(t, 1, false, 1, 1)
 		c := r.client.As(dfs.Identity{User: "root"})
 		r.putObjects(1, "data/private", "data/shared")
-		r.step("mkdir", func(ctx context.Context) error { return c.Mkdir(ctx, "/tmp", client.WithMode(0o777)) })
+		r.step("prepare", func(ctx context.Context) error {
+			return errors.Join(c.Mkdir(ctx, "/tmp", client.WithMode(0o777)),
+				c.SetAttr(ctx, "/data", client.Attributes{Mode: new(uint32(0o777))}))
+		})
 		o := admin.SnapshotOptions{Copy: true, Repository: "/tmp", Mode: &mode}
 		r.finish(r.submitJobAs(c.As(dfs.Identity{User: "ann"}), o.Job(job.CreateSnapshot, "/data", "v1")))
 

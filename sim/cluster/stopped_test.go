@@ -94,6 +94,11 @@ func (s *stoppedChange) start() {
 	s.advance(5 * time.Minute)
 }
 
+// releaseAccess gives the entries that a restore has closed their usual permissions.
+func (s *stoppedChange) releaseAccess() {
+	s.heldOrders(proto.HeldOrdersRequest_RELEASE, "access", "")
+}
+
 // withClient runs a step with a new client.
 func (s *stoppedChange) withClient(what string, step func(context.Context, *client.Client) error) {
 	s.t.Helper()
@@ -145,6 +150,7 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 		s.put("g")
 		s.start()
 		s.want("d/f", "ann 600 [kept]")
+		s.releaseAccess()
 		s.want("g", "ann 600 []")
 	})
 
@@ -155,6 +161,7 @@ func TestStoppedFileStaysPrivate(t *testing.T) {
 		})
 		s.put("d/new")
 		s.start()
+		s.releaseAccess()
 		s.want("d/new", "ann 600 []")
 	})
 }

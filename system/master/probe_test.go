@@ -56,7 +56,9 @@ func TestFullTarget(t *testing.T) {
 	} {
 		var begun []string
 		onVirtualTime(t, func(r *rig) {
-			r.must(opMount("/a", "mem://a", false))
+			mount := opMount("/a", "mem://a", false)
+			mount.GetMount().Options = nil // With credentials, the mount would be private.
+			r.must(mount)
 			r.must(opMkdir("/a/dir"))
 			test.spec.Paths, test.spec.Target = []string{"/a/dir"}, "/a/copy"
 			if name == "unauthorized user" {

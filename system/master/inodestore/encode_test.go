@@ -168,7 +168,6 @@ func TestDecodeRefuses(t *testing.T) {
 		"empty":              {nil, "truncated number"},
 		"a newer field":      {mask(knownBits + 1), "unknown field"},
 		"a length too long":  {number(hasLength, 1<<63), "out of range"},
-		"a mode too high": {number(hasMode, 1<<32), "out of range"},
 		"a mode too wide": {
 			append(binary.AppendUvarint(binary.AppendUvarint(nil, hasMode), 1<<32), 2), "out of range",
 		},
