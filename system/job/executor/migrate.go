@@ -42,6 +42,9 @@ func migrateOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, er
 	if err != nil && t.job.Pass != passFinal && t.isChanging(ctx, s, err) { // The next pass copies it.
 		return outcome{bytes: done.bytes}, nil
 	}
+	if err == nil && t.job.Pass == passFinal { // The writer's later data would miss the new store.
+		err = t.checkNoWriter(ctx, s)
+	}
 	return done, err
 }
 

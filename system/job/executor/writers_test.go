@@ -71,6 +71,12 @@ func testOpenFilesStay(t *testing.T) {
 	j, _ = api.RunJob(ctx, move)
 	expectReport("a move", j, "open for writing")
 
+	migration := &proto.JobSpec{}
+	s.must((&admin.Migration{Path: "/hot", URI: t.TempDir()}).Prepare(ctx, s.c, migration))
+	j, _ = api.RunJob(ctx, migration)
+	expectReport("a migration", j, "open for writing")
+	testenv.Until(t, "the mount is writable again", func() bool { return s.c.Mkdir(ctx, "/hot/e") == nil })
+
 	_, err = log.WriteString(" TUESDAY")
 	s.must(err)
 	s.must(log.Close())
