@@ -553,8 +553,7 @@ func (c *Cluster) Restore(backup simjournal.Disk) {
 }
 
 // RollBack restarts all masters on a backup without telling them, as when their disks are replaced
-// by older copies. It also restarts the workers, which forget how far the masters had got, and so
-// notice nothing.
+// by older copies. Workers that have seen a later change are then refused.
 func (c *Cluster) RollBack(backup simjournal.Disk) {
 	for i := range c.Masters {
 		c.CrashMaster(i)
@@ -565,7 +564,11 @@ func (c *Cluster) RollBack(backup simjournal.Disk) {
 		n.Restart()
 		c.StartMaster(i)
 	}
+}
 
+// HideRollback restarts the workers, which forget how far the masters had got, and so do not notice
+// a preceding RollBack.
+func (c *Cluster) HideRollback() {
 	for i, n := range c.Workers {
 		n.Crash()
 		disk := n.SwapDisk(memfs.New())

@@ -20,9 +20,11 @@ import (
 // privateAfterBackup are the files that restoredBucket makes private after the backup.
 var privateAfterBackup = []string{"/m/team/run/sub/f", "/m/team/file", "/m/team/replaced", "/m/renamed/f", "/m/top/f"}
 
-// restoredBucket returns a cluster with a bucket at /m, and a function that restores it from a
-// backup in which ann owns /m/team, and /m has not been listed.
-func restoredBucket(t *testing.T) (b *testCluster, bucket *store.Store, restore func()) {
+// restoredBucket returns a cluster with a bucket at /m, and the result of backUp at a time when
+// ann owns /m/team, and /m has not been listed.
+func restoredBucket(
+	t *testing.T, backUp func(*testCluster) func(),
+) (b *testCluster, bucket *store.Store, restore func()) {
 	b = newTestCluster(t, 1, Config{})
 	bucket, uri, err := b.c.AddStore("teams")
 	if err != nil {
@@ -42,7 +44,7 @@ func restoredBucket(t *testing.T) (b *testCluster, bucket *store.Store, restore 
 			b.client.WriteFile(ctx, "/m/old/f", data))
 	})
 
-	restore = b.backUp()
+	restore = backUp(b)
 	b.step("after the backup", func(ctx context.Context) error {
 		return errors.Join(
 			b.client.Mkdir(ctx, "/m/team/run", client.WithMode(0o700)),
@@ -74,7 +76,7 @@ func (b *testCluster) wantReadable(user string, want bool, paths ...string) {
 // TestRestoreHoldsAccess checks that what was private after the backup stays so until its review,
 // and that later objects need none.
 func TestRestoreHoldsAccess(t *testing.T) {
-	b, bucket, restore := restoredBucket(t)
+	b, bucket, restore := restoredBucket(t, (*testCluster).backUp)
 	restore()
 	b.c.CrashMaster(0)
 	b.restart(0)
@@ -125,7 +127,7 @@ func TestRestoreHoldsAccess(t *testing.T) {
 
 // TestRestoreHoldsAccessUnverified checks the same while the leader cannot finish its comparison.
 func TestRestoreHoldsAccessUnverified(t *testing.T) {
-	b, bucket, restore := restoredBucket(t)
+	b, bucket, restore := restoredBucket(t, (*testCluster).backUp)
 	for i := range 5000 { // enough for a bulk import
 		if err := bucket.Put(fmt.Sprint("team/large/", i), content.Of("/x", 1), 1); err != nil {
 			t.Fatal(err)
@@ -149,4 +151,33 @@ func TestRestoreHoldsAccessUnverified(t *testing.T) {
 	b.heldOrders(proto.HeldOrdersRequest_RELEASE, "access", "/m/team/large")
 	b.wantReadable("eve", true, "/m/team/large/7")
 	b.wantReadable("eve", false, "/m/team/file")
+}
+
+// TestRollbackHoldsAccess checks the same for masters that start on an older copy of their
+// directories, before and after the recovery that accepts it.
+func TestRollbackHoldsAccess(t *testing.T) {
+	b, _, rollBack := restoredBucket(t, func(b *testCluster) func() {
+		older := b.c.Backup()
+		return func() { b.c.RollBack(older) }
+	})
+
+	recovery := func() {
+		b.c.Recover()
+		b.c.releasing = false // The operator has not reviewed anything yet.
+		for i := range b.c.Masters {
+			b.restart(i)
+		}
+	}
+
+	b.advance(10 * time.Second) // The workers learn of the changes.
+	for _, event := range []func(){rollBack, recovery} {
+		event()
+		b.advance(time.Minute)
+		b.step("client", func(context.Context) (err error) {
+			b.client, err = b.c.Client(b.n)
+			return err
+		})
+		b.wantReadable("eve", false, privateAfterBackup...)
+	}
+	b.wantReadable("eve", true, "/m/team/public")
 }

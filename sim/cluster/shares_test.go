@@ -20,7 +20,7 @@ import (
 const (
 	shareFileBytes      = 64 << 10
 	shareCacheFiles     = 200
-	packedOverheadBytes = 88
+	packedOverheadBytes = 92
 	shareCacheBytes     = shareCacheFiles*(shareFileBytes+packedOverheadBytes)*100/85 + 100
 )
 

@@ -84,6 +84,9 @@ func (m *Master) Identify(ctx context.Context, req *proto.IdentifyRequest) (*pro
 		refusal = foreignWorker(theirs, ours)
 	case theirs == ours && req.Seen != nil:
 		diverged, err := l.diverged(ctx, req.Seen)
+		if diverged && err == nil {
+			err = l.verifier.NoteRollback(ctx)
+		}
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}

@@ -165,9 +165,9 @@ func TestDecodeRefuses(t *testing.T) {
 		record  []byte
 		wantErr string
 	}{
-		"empty":              {nil, "truncated number"},
-		"a newer field":      {mask(knownBits + 1), "unknown field"},
-		"a length too long":  {number(hasLength, 1<<63), "out of range"},
+		"empty":             {nil, "truncated number"},
+		"a newer field":     {mask(knownBits + 1), "unknown field"},
+		"a length too long": {number(hasLength, 1<<63), "out of range"},
 		"a mode too wide": {
 			append(binary.AppendUvarint(binary.AppendUvarint(nil, hasMode), 1<<32), 2), "out of range",
 		},

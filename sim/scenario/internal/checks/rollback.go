@@ -34,6 +34,7 @@ func (c *Checker) CheckRollback(ctx context.Context) error {
 	older := c.Cluster.Backup()
 	for history := uint64(1); history <= 2; history++ {
 		c.Cluster.RollBack(older)
+		c.Cluster.HideRollback()
 		if err := c.readHistory(ctx, history, "changed", "new-1", "new-2", "new-3"); err != nil {
 			return err
 		}

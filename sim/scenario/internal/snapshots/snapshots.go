@@ -131,6 +131,7 @@ func (t *trial) Step(ctx context.Context) error {
 		t.mounted = err == nil || dfs.IsKind(err, dfs.AlreadyExists)
 		return err
 	}
+
 	if t.Rand.IntN(4) == 0 {
 		return t.change(ctx)
 	}

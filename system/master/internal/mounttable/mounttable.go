@@ -44,8 +44,9 @@ type Mount struct {
 // Hold says which of a store's entries may have lost their permissions in a restore or recovery.
 // The zero value covers none.
 type Hold struct {
-	FirstInode dfs.InodeID // the inodes with lower IDs were restored
-	Until      int64       // in Unix seconds; an object with a later time was written after the restore
+	FirstInode  dfs.InodeID // the inodes with lower IDs were restored
+	LastVersion uint64      // contents up to this version were restored
+	Until       int64       // in Unix seconds; an object with a later time was written after the restore
 }
 
 // Covers reports whether the inode id was restored, and may lack entries or content that were

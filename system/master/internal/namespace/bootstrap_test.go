@@ -67,7 +67,9 @@ func bootstrapWithoutSkipping(e *Evaluator, address string) error {
 	}
 
 	return e.logOwn(background, nil, func(t *txn) {
-		e.nextID, e.reserved, e.baseVersion = next, next, 0
+		e.nextID = next
+		e.reserved = next
+		e.baseVersion = 0
 		t.putRecord(inodestore.TableMeta, metaNextID, idKey(next))
 	})
 }

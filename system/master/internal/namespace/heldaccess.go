@@ -49,15 +49,16 @@ func (p heldPermissions) applyTo(n *inodestore.Inode) {
 	putACL(n, dfs.DefaultACLXattr, inherited)
 }
 
-// MarkRestored makes mount unverified, and holds its unknown entries until it is verified. The
-// caller serves no requests yet.
+// MarkRestored makes mount unverified, and holds its unknown entries until it is verified.
 func (e *Evaluator) MarkRestored(ctx context.Context, mount *mounttable.Mount) error {
 	marked := *mount
 	marked.Unverified = true
 
 	if !mount.POSIX && mount.Options[ufs.OptionCommit] == "" { // Nothing can be added to a commit.
 		e.mu.Lock()
-		marked.Hold = mounttable.Hold{FirstInode: dfs.InodeID(e.nextID), Until: e.now().Add(expectedSlack).Unix()}
+		marked.Hold = mounttable.Hold{
+			FirstInode: dfs.InodeID(e.nextID), LastVersion: e.baseVersion, Until: e.now().Add(expectedSlack).Unix(),
+		}
 		e.mu.Unlock()
 	}
 

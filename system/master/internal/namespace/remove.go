@@ -143,6 +143,7 @@ func (t *txn) drop(n *inodestore.Inode) {
 	if pinnedVersion(n) != 0 {
 		t.deleteRecord(inodestore.TablePin, key)
 	}
+
 	t.setSharedPin(n, false)
 	if replicated(n) {
 		t.deleteRecord(inodestore.TableReplicas, key)

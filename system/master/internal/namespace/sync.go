@@ -242,8 +242,8 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
 	after.Xattr = withContentXattrs(after.Xattr, nil)
 
-	if n.Version <= t.e.m.Identity().BaseVersion { // Another file may have taken the name after the backup.
-		mount, _ := t.e.m.Mounts().Resolve(dir)
+	// Another file may have taken the name after the backup.
+	if mount, _ := t.e.m.Mounts().Resolve(dir); mount != nil && n.Version <= mount.Hold.LastVersion {
 		holdIfUnknown(mount, n, &after, &entry)
 	}
 

@@ -164,7 +164,7 @@ func (a *attempt) reason() string {
 // describeFailure does not name the failing file, because the reader may have no right to list it.
 func describeFailure(dir dfs.Path) string {
 	return "an earlier file below " + string(dir) + " that cannot be persisted: " +
-		"'forebay fs persist --status' shows that file and what to do"
+		"'forebay fs persist --status' or 'forebay doctor' shows why"
 }
 
 // addBarrier adds b to the barriers that are moved. The caller holds p.mu.

@@ -2,9 +2,11 @@ package restore
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -32,6 +34,8 @@ type Verifier struct {
 	stores *understore.Manager
 	review *Review
 
+	sawRollback atomic.Bool
+
 	mu       sync.Mutex
 	failures map[dfs.MountID]error
 }
@@ -48,6 +52,27 @@ func (v *Verifier) Start() {
 			v.Go("verify-mount", func() { v.run(mount.ID) })
 		}
 	}
+}
+
+// NoteRollback treats the mounts as restored, because their metadata has turned out to be an older
+// copy. Otherwise they would show newer private entries to all, and a later recovery would not know
+// which. Only the first successful call has an effect.
+func (v *Verifier) NoteRollback(ctx context.Context) error {
+	if v.sawRollback.Swap(true) {
+		return nil
+	}
+
+	for _, mount := range v.State.Mounts().All() {
+		if mount.Unverified {
+			continue
+		}
+		if err := v.Evaluator.MarkRestored(ctx, mount); err != nil {
+			v.sawRollback.Store(false)
+			return err
+		}
+		v.Go("verify-mount", func() { v.run(mount.ID) })
+	}
+	return nil
 }
 
 func (v *Verifier) run(id dfs.MountID) {
