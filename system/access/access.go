@@ -50,8 +50,8 @@ const (
 type Tracker struct {
 	mu sync.Mutex
 	// reported is a set-associative hash table of recently reported files. An entry combines the
-	// file's hash with the period of the report (see roundBits), and 0 marks a free entry. A file that
-	// is evicted from the table is merely reported again.
+	// file's hash with the period of the report (see roundBits), and 0 marks a free entry. A file
+	// that is evicted from the table is merely reported again.
 	reported []uint64
 	used     int
 	queue    []*proto.FileAccess

@@ -168,7 +168,8 @@ func testWriterAgainstModel(t *testing.T) {
 
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for i := range 24 {
-		// An empty file waits for the queued files of its directory, which these workers never persist.
+		// An empty file waits for the queued files of its directory, which these workers never
+		// persist.
 		path := dfs.MustPath(fmt.Sprintf("/d%d/f", i))
 		writeType := dfs.WriteType(i % 4)
 		w, err := c.client.Create(c.ctx, string(path), client.WithWriteType(writeType), client.WithBlockSize(1<<20),

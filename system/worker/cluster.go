@@ -86,9 +86,9 @@ func (w *Worker) loadCluster() error {
 }
 
 // checkCaller rejects data requests from a client of another cluster, or of another generation of
-// this cluster (restoring a backup starts a new generation). Another cluster uses the same cache keys
-// for other content, and a leader of an earlier generation must commit nothing. Requests that name no cluster are accepted; they come from tools
-// that call the worker directly.
+// this cluster (restoring a backup starts a new generation). Another cluster uses the same cache
+// keys for other content, and a leader of an earlier generation must commit nothing. Requests that
+// name no cluster are accepted; they come from tools that call the worker directly.
 func (w *Worker) checkCaller(caller dfs.Cluster) error {
 	const op = "check cluster ID"
 	ours := w.Cluster()

@@ -186,7 +186,8 @@ const (
 	// TableSnapshot maps a directory's path ‖ 0 ‖ name -> proto.DatasetSnapshot.
 	TableSnapshot Table = 'S'
 	// TableSharedPin is the set of inode ID ‖ version ‖ tree ID, for the cache keys in the pinned
-	// trees of dataset snapshots. For a pinned file with a shared key, its own ID replaces the tree ID.
+	// trees of dataset snapshots. For a pinned file with a shared key, its own ID replaces the tree
+	// ID.
 	TableSharedPin Table = 'N'
 	// TablePinnedTree has the same records as tree ID ‖ inode ID ‖ version.
 	TablePinnedTree Table = 'n'

@@ -28,8 +28,8 @@ type Mount struct {
 	POSIX    bool `json:",omitempty"`
 	Symlinks bool `json:",omitempty"`
 	// HashScope is set if the store's fingerprints are hashes of the content. It identifies the
-	// ufs.Immutable.Repository that vouches for them. Files with the same scope and fingerprint share
-	// their cached data.
+	// ufs.Immutable.Repository that vouches for them. Files with the same scope and fingerprint
+	// share their cached data.
 	HashScope uint64 `json:",omitempty"`
 	// Unverified is set from a restore or recovery until all that the namespace knew about the
 	// store has been compared with it.

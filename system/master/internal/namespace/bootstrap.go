@@ -44,8 +44,8 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 	return t.Wait(ctx)
 }
 
-// numbersSince is the time that corresponds to the number 0 in skipUsedNumbers. IDs stay below 2^53,
-// the limit of many JSON parsers, for 285 years from then.
+// numbersSince is the time that corresponds to the number 0 in skipUsedNumbers. IDs stay below
+// 2^53, the limit of many JSON parsers, for 285 years from then.
 var numbersSince = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // maxNumberJump limits the random step of skipUsedNumbers.
@@ -56,8 +56,8 @@ const maxNumberJump = 1 << 36
 // Workers, clients and kernels cache data by inode ID and version, so no pair may ever name two
 // contents. The state cannot say which numbers were used, because it may come from a backup or an
 // older copy of the masters' disks. So each leader continues at the time in microseconds, which
-// numbers do not outrun for long. If the clock is behind the state, a random step makes a repetition
-// improbable instead.
+// numbers do not outrun for long. If the clock is behind the state, a random step makes a
+// repetition improbable instead.
 func (t *txn) skipUsedNumbers() {
 	e := t.e
 	first := uint64(max(e.now().Sub(numbersSince).Microseconds(), 0))

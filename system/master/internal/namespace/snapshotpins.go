@@ -50,7 +50,8 @@ func pinKeys(tree treeID, f dfs.FileVersion) (byFile, byTree []byte) {
 }
 
 // HasSharedPin reports whether f is pinned by a file with that shared key, or by a dataset
-// snapshot other than the one with the ID except. The version 0 stands for any. Like ListedAmong, it does not block Apply.
+// snapshot other than the one with the ID except. The version 0 stands for any. Like ListedAmong,
+// it does not block Apply.
 func (m *StateMachine) HasSharedPin(f dfs.FileVersion, except uint64) (pinned bool, err error) {
 	trees := m.DatasetSnapshots().pinnedTrees
 	if len(trees) == 0 && f.Inode < snapshot.FirstDerivedID {
