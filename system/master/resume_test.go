@@ -137,7 +137,8 @@ func TestUnregisteredWorkerIsAwaited(t *testing.T) {
 }
 
 // TestRefusalAfterAttempt checks that a resumed rename does not claim to have had no effect, if
-// another program has removed what its first attempt wrote.
+// another program has removed what its first attempt wrote. Neither may a retry by a client that
+// has missed the answer.
 func TestRefusalAfterAttempt(t *testing.T) { testenv.Virtual(t, testRefusalAfterAttempt) }
 
 func testRefusalAfterAttempt(t *testing.T) {
@@ -145,9 +146,21 @@ func testRefusalAfterAttempt(t *testing.T) {
 	r = newMountedRig(t, interceptFirst(func() { r.remove("f") }))
 	r.mustPut("/m/f", "THROUGH")
 
-	if _, err := r.do(opRename("/m/f", "/m/g")); !dfs.IsKind(err, dfs.Unknown) {
-		t.Errorf("the rename: %v, want an unknown outcome", err)
+	r.session = r.must(opSession(3)).Session
+	op := opRename("/m/f", "/m/g")
+	op.Sequence = 50
+	wantUnknown := func(attempt string) {
+		t.Helper()
+		if err := r.send(testContext(t), op); !dfs.IsKind(err, dfs.Unknown) {
+			t.Errorf("%s: %v, want an unknown outcome", attempt, err)
+		}
 	}
+
+	wantUnknown("the rename")
+	wantUnknown("a retry")
+	r.newEpoch()
+	r.mustStore("f", "later")
+	wantUnknown("a retry at the next leader")
 }
 
 // overtakenRemover is a store in which another program removes each file just before Forebay does.

@@ -445,6 +445,21 @@ func (e *Evaluator) EndRename(ctx context.Context, lock *PathLock, r Rename) err
 	return e.logOwn(ctx, lock, func(t *txn) { t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Source))) })
 }
 
+// AbortRename is EndRename for a rename that has failed after the under store may have changed.
+// Unless it was committed, it leaves an intent, so that the client's retry does not start afresh.
+func (e *Evaluator) AbortRename(ctx context.Context, lock *PathLock, r Rename) error {
+	return e.logOwn(ctx, lock, func(t *txn) {
+		t.deleteRecord(inodestore.TableRename, idKey(uint64(r.Source)))
+
+		// If the session has ended, nothing would delete the intent.
+		_, err := e.replay(Request{Session: r.Session, Sequence: r.Sequence})
+		if r.Committed == nil && r.Sequence != 0 && err == nil {
+			t.putRecord(inodestore.TableIntent, intentKey(r.Session, r.Sequence), encodeIntent(Subject{}, nil))
+			t.dropAbandonedIntents(r.Session)
+		}
+	})
+}
+
 // logOwn logs unconditional effects of the leader and waits until they are applied.
 func (e *Evaluator) logOwn(ctx context.Context, lock *PathLock, effects func(*txn)) error {
 	t, err := e.do(ctx, Request{Lock: lock}, nil, func(t *txn) error {

@@ -354,7 +354,7 @@ func dropRenames(ctx context.Context, c *call, lock *namespace.PathLock, p dfs.P
 		if err == nil && p.Contains(rename.From) {
 			c.Log.Warn("a forced unmount has interrupted a rename; check both paths in the under store",
 				"from", rename.From, "to", rename.To)
-			err = c.Evaluator.EndRename(ctx, lock, rename)
+			err = c.Evaluator.AbortRename(ctx, lock, rename)
 		}
 	}
 	return err

@@ -73,6 +73,13 @@ func parsePaths(source, target string) (from, to dfs.Path, err error) {
 func renameThrough(
 	ctx context.Context, c *call, r namespace.Request, from, to dfs.Path, op *proto.Rename, waited bool,
 ) (*proto.Result, error) {
+	if err := c.Evaluator.FindIntent(&r); err != nil {
+		return nil, err
+	}
+	if r.HasIntent { // An earlier attempt has failed midway, and its client did not get the error.
+		return nil, ufs.ErrUnconfirmed("rename", string(from))
+	}
+
 	for _, p := range []dfs.Path{from, to} {
 		if err := c.Stores.RefreshBeforeUnlink(ctx, &r, p); err != nil {
 			return nil, err

@@ -79,7 +79,10 @@ func (s *storeRename) run() (*proto.Result, error) {
 		c.Stores.Resync(c.Ctx, s.r.Lock, s.record.From, s.record.To)
 	}
 
-	if err != nil || s.record.Committed != nil {
+	switch {
+	case interrupted:
+		err = errors.Join(err, c.Evaluator.AbortRename(c.Ctx, s.r.Lock, s.record))
+	case err != nil || s.record.Committed != nil:
 		err = errors.Join(err, c.Evaluator.EndRename(c.Ctx, s.r.Lock, s.record))
 	}
 	return s.result, err
@@ -447,7 +450,7 @@ func (s *storeRename) resume() *proto.Result {
 func (s *storeRename) stop() {
 	defer s.r.Lock.Unlock()
 
-	err := errors.Join(s.protectDuplicates(), s.c.Evaluator.EndRename(s.c.Ctx, s.r.Lock, s.record))
+	err := errors.Join(s.protectDuplicates(), s.c.Evaluator.AbortRename(s.c.Ctx, s.r.Lock, s.record))
 	if err != nil && s.c.Ctx.Err() == nil {
 		s.c.Log.Warn("cannot end a stopped rename", "from", s.record.From, "to", s.record.To, "error", err)
 	}
