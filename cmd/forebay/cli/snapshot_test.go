@@ -29,7 +29,7 @@ func testSnapshotCommands(t *testing.T) {
 		{line: "snapshot create AT/d/.snapshot/v1 v2", code: exitUsage, errs: "live directory"},
 		{line: "--user eve snapshot create AT/d v2", code: exitPermission, errs: "neither owns"},
 		{line: "fs chmod 777 AT/d"},
-		{line: "--user eve snapshot create AT/d v2 --manifest-to AT/copies", code: exitPermission, errs: "--manifest-to"},
+		{line: "--user eve snapshot create AT/d v2 --copy-to AT/copies", code: exitPermission, errs: "--manifest-to"},
 		{line: "fs chmod 755 AT/d"},
 		{line: "--user eve snapshot rm AT/d v1", code: exitPermission, errs: "owns neither"},
 		{line: "snapshot verify AT/d v1", has: "all 3 files are intact"},
