@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/forebay/forebay/sim/simjournal"
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
@@ -153,12 +154,51 @@ func TestRestoreHoldsAccessUnverified(t *testing.T) {
 	b.wantReadable("eve", false, "/m/team/file")
 }
 
+// rollBackBeforeWorkers starts the masters on an older state, looks up paths, and only then starts
+// the workers.
+func (b *testCluster) rollBackBeforeWorkers(older simjournal.Disk, paths []string) {
+	for _, n := range b.c.Workers {
+		n.Crash()
+	}
+	b.c.RollBack(older)
+	b.advance(10 * time.Second)
+
+	b.step("look up", func(ctx context.Context) error {
+		c, err := b.c.Client(b.n)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+
+		for _, p := range paths {
+			_, statErr := c.Stat(ctx, p, client.WithSyncInterval(0))
+			err = errors.Join(err, statErr)
+		}
+		return err
+	})
+
+	for i, n := range b.c.Workers {
+		n.Restart()
+		b.c.StartWorker(i)
+	}
+}
+
 // TestRollbackHoldsAccess checks the same for masters that start on an older copy of their
 // directories, before and after the recovery that accepts it.
 func TestRollbackHoldsAccess(t *testing.T) {
+	t.Run("unseen", func(t *testing.T) { testRollbackHoldsAccess(t, nil) })
+	t.Run("looked up early", func(t *testing.T) { testRollbackHoldsAccess(t, privateAfterBackup) })
+}
+
+func testRollbackHoldsAccess(t *testing.T, early []string) {
 	b, _, rollBack := restoredBucket(t, func(b *testCluster) func() {
 		older := b.c.Backup()
-		return func() { b.c.RollBack(older) }
+		leader := b.c.Leader()
+
+		b.c.CrashMaster(leader) // Workers remember a new term across a crash.
+		b.restart(leader)
+		b.advance(10 * time.Second)
+		return func() { b.rollBackBeforeWorkers(older, early) }
 	})
 
 	recovery := func() {

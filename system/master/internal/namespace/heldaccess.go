@@ -76,15 +76,37 @@ func holdIfUnknown(mount *mounttable.Mount, restored, n *inodestore.Inode, e *uf
 	if !e.Dir && e.ModTime.Unix() > mount.Hold.Until {
 		return
 	}
+	hold(n)
+}
 
+// hold closes n, and keeps its permissions for the release.
+func hold(n *inodestore.Inode) {
 	encoded, _ := json.Marshal(permissionsOf(n)) // It cannot fail.
 	n.Held = string(encoded)
 
 	closed := heldPermissions{Mode: 0o600, Owner: "root", Group: "root", Explicit: true}
-	if e.Dir {
+	if n.IsDir() {
 		closed.Mode = 0o700
 	}
 	closed.applyTo(n)
+}
+
+// HoldAccess holds the entry f, unless it is held already or has left its path.
+func (e *Evaluator) HoldAccess(ctx context.Context, f File) error {
+	r := rootRequest(nil)
+	_, err := e.do(ctx, *r, []dfs.Path{f.Path}, func(t *txn) error {
+		at, err := lookup(e.view, r, f.Path)
+		if err != nil || at.inode == nil || at.inode.ID != f.Inode.ID || at.inode.Held != "" {
+			return err
+		}
+
+		held := *at.inode
+		hold(&held)
+		t.putInode(&held)
+		t.reindex(at.inode, &held)
+		return nil
+	})
+	return err
 }
 
 // reindexHeld is the part of reindex for TableHeld.

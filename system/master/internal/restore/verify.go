@@ -160,10 +160,19 @@ func (v *Verifier) verifyChild(hold mounttable.Hold, dir dfs.Path, listed bool, 
 	switch {
 	case namespace.Protected(child):
 		return v.verifyUnpersisted(dir.Join(child.Name), child)
+	case v.predatesHold(hold, child):
+		defer v.review.searchAgain()
+		return v.Evaluator.HoldAccess(v.Ctx, namespace.File{Path: dir.Join(child.Name), Inode: child})
 	case listed && !child.IsDir():
 		return nil
 	}
 	return v.verifyTree(hold, dir.Join(child.Name), child)
+}
+
+// predatesHold reports whether this leader may have loaded n, or its content, before it learned of
+// a rollback. Its IDs and versions start at hold.LastVersion.
+func (v *Verifier) predatesHold(hold mounttable.Hold, n *inodestore.Inode) bool {
+	return v.sawRollback.Load() && hold.Covers(n.ID) && max(uint64(n.ID), n.Version) >= hold.LastVersion
 }
 
 // verifyUnpersisted holds n for review if it was unpersisted in the backup, and has been stored
