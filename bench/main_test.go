@@ -8,10 +8,12 @@ import (
 	"os"
 	"testing"
 
+	"github.com/forebay/forebay/bench/floor"
 	"github.com/forebay/forebay/bench/remotestore"
 )
 
 func TestMain(m *testing.M) {
 	remotestore.RunIfChild()
+	floor.RunIfChild()
 	os.Exit(m.Run())
 }

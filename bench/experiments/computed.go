@@ -142,7 +142,8 @@ func (r *computedRun) measure(ctx context.Context, in *testbed.Instance, p phase
 	}
 
 	processes := harness.Processes{"store": {r.store.PID}}
-	if in.Cluster != nil {
+	maps.Copy(processes, in.Processes)
+	if in.Cluster != nil { // A process may have been restarted.
 		maps.Copy(processes, harness.ProcessesOf(in.Cluster))
 	}
 

@@ -12,12 +12,14 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/bench/floor"
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/remotestore"
 )
 
 func TestMain(m *testing.M) {
 	remotestore.RunIfChild()
+	floor.RunIfChild()
 	os.Exit(m.Run())
 }
 

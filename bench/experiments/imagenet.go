@@ -25,13 +25,14 @@ type imageNetScenario struct {
 	Latency     time.Duration `yaml:"latency"`
 	Readers     int           `yaml:"readers"`
 	// DirectSample and LocalSample are the numbers of files that are read from the bucket and from
-	// the local disk.
+	// the local disk. The floor reads as many as the local disk.
 	DirectSample int `yaml:"directSample"`
 	LocalSample  int `yaml:"localSample"`
 }
 
 const (
 	imageNetEpochs = 3
+	floorSystem    = "FUSE floor"
 	// moreReaders multiplies the readers and the files in a second sample of direct reads.
 	moreReaders = 4
 	// recordOverheadBytes is a generous allowance for what a worker stores with each file.
@@ -116,6 +117,10 @@ func runImageNet(ctx context.Context, e *env, s imageNetScenario) error {
 		return err
 	}
 
+	if err := r.floor(ctx); err != nil {
+		return err
+	}
+
 	mount.CacheBytes = cacheBytes
 	mount.Metrics = true
 	return r.train(ctx, mount)
@@ -182,6 +187,55 @@ func (r imageNetRun) local(ctx context.Context) error {
 	m["files"] = float64(len(order))
 	r.record("sample", system.Name, float64(r.Readers), m)
 	return nil
+}
+
+// floor reads a sample through the simplest possible FUSE daemon. As in an epoch after a listing,
+// the kernel knows the names, and the data is on the disk.
+func (r imageNetRun) floor(ctx context.Context) error {
+	order := r.shuffled(r.LocalSample)
+	var keys []string
+	for _, i := range order {
+		keys = append(keys, r.set.Name(i))
+	}
+
+	in, err := r.bed.StartFloor(ctx, keys, func(key string) []byte {
+		return r.set.Content(key).Bytes(int(r.set.FileBytes))
+	})
+	if err != nil {
+		return err
+	}
+	defer r.stop(in)
+
+	if err := r.dropCaches(); err != nil {
+		return err
+	}
+	for _, key := range keys {
+		if _, err := os.Stat(filepath.Join(in.Path, key)); err != nil {
+			return err
+		}
+	}
+
+	r.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
+	m, err := r.readFiles(ctx, in, floorSystem, r.Readers, order)
+	if err != nil {
+		return err
+	}
+
+	m["files"] = float64(len(order))
+	addCostPerFile(m, len(order))
+	r.record("sample", floorSystem, float64(r.Readers), m)
+	return nil
+}
+
+// addCostPerFile adds the CPU time and the peak memory of a system's daemons for each file.
+func addCostPerFile(m harness.Metrics, files int) {
+	var seconds, mb float64
+	for _, daemon := range []string{"mount", "worker", "master"} {
+		seconds += m["cpu_s."+daemon]
+		mb += m["rss_mb."+daemon]
+	}
+	m["cpu_per_file_us"] = 1e6 * seconds / float64(files)
+	m["memory_per_file_bytes"] = 1e6 * mb / float64(files)
 }
 
 // train lists the data set through a FUSE mount, and reads all of it in each epoch.
@@ -264,7 +318,7 @@ func (r imageNetRun) epoch(ctx context.Context, in *testbed.Instance, n int) (ha
 	m["mb_per_s"] = data / 1e6 / m["wall_s"]
 	m["kernel_cache_pct"] = 100 * max(0, 1-(daemon-daemonBefore)/data)
 	m["disk_read_pct"] = 100 * (disk - diskBefore) / data
-	m["cpu_per_file_us"] = 1e6 * (m["cpu_s.mount"] + m["cpu_s.worker"] + m["cpu_s.master"]) / float64(r.Files)
+	addCostPerFile(m, r.Files)
 	return m, nil
 }
 

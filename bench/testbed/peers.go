@@ -3,6 +3,7 @@ package testbed
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -12,6 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/forebay/forebay/bench/floor"
+	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/workloads"
@@ -105,8 +108,36 @@ func (b *Testbed) startPeer(ctx context.Context, in *Instance, s System, w *work
 	if err != nil {
 		return err
 	}
+	return in.startDaemon(ctx, cmd, string(s.Kind), point)
+}
 
-	log, err := os.Create(filepath.Join(dir, "log"))
+// StartFloor mounts the files with the given paths with package floor. The caller must close the
+// instance.
+func (b *Testbed) StartFloor(ctx context.Context, paths []string, content func(path string) []byte) (
+	*Instance, error,
+) {
+	dir, err := b.TempDir("floor")
+	if err != nil {
+		return nil, err
+	}
+
+	in := &Instance{Processes: harness.Processes{}}
+	in.stops = append(in.stops, func() error { return errors.Join(os.RemoveAll(dir), syncDisk(b.dir)) })
+	point := filepath.Join(dir, "mnt")
+	cmd, err := floor.Command(dir, point)
+	if err = errors.Join(err, os.Mkdir(point, 0o755), floor.Pack(dir, paths, content)); err == nil {
+		err = in.startDaemon(ctx, cmd, "the floor", point)
+	}
+
+	if err != nil {
+		return nil, errors.Join(err, in.Close())
+	}
+	return in, nil
+}
+
+// startDaemon starts a FUSE daemon, and waits until it serves at point. Its log is beside that.
+func (in *Instance) startDaemon(ctx context.Context, cmd *exec.Cmd, name, point string) error {
+	log, err := os.Create(filepath.Join(filepath.Dir(point), "log"))
 	if err != nil {
 		return err
 	}
@@ -114,7 +145,7 @@ func (b *Testbed) startPeer(ctx context.Context, in *Instance, s System, w *work
 
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
-		return fmt.Errorf("start %s: %w", s.Kind, err)
+		return fmt.Errorf("start %s: %w", name, err)
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
@@ -135,7 +166,7 @@ func (b *Testbed) startPeer(ctx context.Context, in *Instance, s System, w *work
 	for st := (unix.Statfs_t{}); unix.Statfs(point, &st) != nil || st.Type != unix.FUSE_SUPER_MAGIC; {
 		if host.NewReal().Sleep(ctx, 10*time.Millisecond) != nil {
 			text, _ := os.ReadFile(log.Name())
-			return fmt.Errorf("%s did not mount the bucket; its output: %s", s.Kind, bytes.TrimSpace(text))
+			return fmt.Errorf("%s did not mount; its output: %s", name, bytes.TrimSpace(text))
 		}
 	}
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/forebay/forebay/bench/floor"
 	"github.com/forebay/forebay/bench/remotestore"
 )
 
@@ -120,5 +121,6 @@ func TestInvalidCommandLines(t *testing.T) {
 
 func TestMain(m *testing.M) {
 	remotestore.RunIfChild()
+	floor.RunIfChild()
 	os.Exit(m.Run())
 }

@@ -7,6 +7,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/forebay/forebay/bench/floor"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/bench/study"
 )
@@ -16,6 +17,8 @@ import (
 func Main() {
 	study.RunIfChild()
 	remotestore.RunIfChild()
+	floor.RunIfChild()
+
 	ctx := untilInterrupted()
 	if err := Command().ExecuteContext(ctx); err != nil {
 		if ctx.Err() != nil {
