@@ -14,8 +14,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
-
-	"github.com/forebay/forebay/fuse/internal/content"
 )
 
 // appendTo appends text to a file, as a shell does for ">>".
@@ -89,8 +87,8 @@ func TestSplitAppend(t *testing.T) {
 			result := fuse.OK
 			switch between {
 			case "timer":
-				content.Of(f.nodeAt(name)).FlushIfDue(time.Now().Add(time.Hour))
-				infoOf(f.nodeAt(name)) // This waits for a flush.
+				f.Files.Of(f.nodeAt(name)).FlushIfDue(time.Now().Add(time.Hour))
+				f.infoOf(f.nodeAt(name)) // This waits for a flush.
 			case "fsync":
 				wantStatus(t, fuse.OK, f.fsync(fh))
 			case "own close":

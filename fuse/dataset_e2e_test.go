@@ -19,9 +19,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestDatasetUnfinished checks that lookups and listings hide a file until its first version is
@@ -193,36 +191,6 @@ func TestDatasetWithWriters(t *testing.T) {
 			t.Errorf("%s: the last version is not there: %d bytes, %v", path, len(got), err)
 		}
 	}
-}
-
-// TestDatasetByIndex checks that the daemon batches the block lookups of files that are opened by
-// name, without listing their directory.
-func TestDatasetByIndex(t *testing.T) {
-	c, _ := clusterOf(t, 1, 2)
-	point := mount(t, c[0], Options{Profile: Dataset})
-	ok(t, c[1].WriteFile(t.Context(), "/dummy", []byte{1}, client.WithWriteType(dfs.WriteCacheThrough)))
-	dummy, err := c[0].Stat(t.Context(), "/dummy")
-	ok(t, err)
-
-	files := 0
-	testenv.Until(t, "a file is read with a batched lookup", func() bool {
-		files++
-		name := fmt.Sprint(files)
-		want := patterned(files, 0, 30_000)
-		ok(t,
-			c[1].WriteFile(t.Context(), string(dfs.Root.Join(name)), want, client.WithWriteType(dfs.WriteCacheThrough)))
-
-		// The client batches lookups only above a certain read rate, so issue dummy reads to reach
-		// it.
-		for range 200 {
-			fuseclient.For(c[0]).ReadSmallFile(t.Context(), dummy, make([]byte, 1), nil)
-		}
-
-		before := c[0].Stats().AccessesNoted
-		checkContent(t, filepath.Join(point, name), string(want))
-		// Only the batched read path reports an access on a file's first read.
-		return c[0].Stats().AccessesNoted > before
-	})
 }
 
 // TestDataset checks that a dataset mount of a subdirectory shows its files and rejects every

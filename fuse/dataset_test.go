@@ -4,7 +4,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -79,7 +78,7 @@ func testDatasetVersions(t *testing.T) {
 	}
 
 	late := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "a"}, Generation: f.Inodes.Generation()}
-	if n, s := f.Enter(late, before, &fuse.EntryOut{}); n.ID != now || s.Length != 10 {
+	if n, s := f.Enter(c, late, before, &fuse.EntryOut{}); n.ID != now || s.Length != 10 {
 		t.Error("a late response brought the old version back")
 	}
 	if status := f.Open(nil, &fuse.OpenIn{}, &fuse.OpenOut{}); status != fuse.ENOSYS {
@@ -123,11 +122,18 @@ func testDatasetStale(t *testing.T) {
 	}
 }
 
-// TestMetadataTTL checks the default and an explicit metadata TTL.
-func TestMetadataTTL(t *testing.T) {
-	for ttl, want := range map[time.Duration]time.Duration{0: time.Minute, time.Hour: time.Hour} {
-		if o, err := (Options{Profile: Dataset, MetadataTTL: ttl}).withDefaults(); err != nil || o.ttl != want {
-			t.Errorf("MetadataTTL %v gives %v: %v", ttl, o.ttl, err)
+// TestDefaultProfile checks that a mount of a dataset snapshot needs no OPEN, unless asked to.
+func TestDefaultProfile(t *testing.T) {
+	for _, tt := range []struct {
+		o    Options
+		want Profile
+	}{
+		{Options{}, General}, {Options{Root: "/data/.snapshot"}, General},
+		{Options{Root: "/data/.snapshot/v1"}, Dataset}, {Options{Root: "/data/.snapshot/v1/train"}, Dataset},
+		{Options{Root: "/data/.snapshot/v1", Profile: General}, General},
+	} {
+		if o, err := tt.o.withDefaults(); err != nil || o.Profile != tt.want {
+			t.Errorf("%s has the profile %s: %v", tt.o.Root, o.Profile, err)
 		}
 	}
 }

@@ -6,7 +6,7 @@
 //
 // The [General] profile reads and writes with close-to-open consistency. Writes go to a local
 // staging copy, which close(2) and fsync(2) upload as the file's next version. The [Dataset]
-// profile is read-only and lets the kernel cache everything for a fixed time.
+// profile is read-only and lets the kernel open files without a request.
 //
 // In both profiles, a node shows one version of its file, and a replaced file gets a new node. See
 // package content for the cases in which an open node moves to a newer version.
@@ -18,8 +18,8 @@
 //  1. The kernel's page cache, which is kept across opens of a node.
 //  2. Passthrough: for a read-only open, the kernel reads a local worker's cache file directly.
 //  3. A READ request served from the local copy of a file that is being written.
-//  4. A READ request served by the client, which uses a short-circuit read or streams from a
-//     worker.
+//  4. A READ request served by the client, which uses a short-circuit read, shares a call with
+//     other reads of small files, or streams from a worker.
 //
 // The dataset profile uses only the first and the last.
 //

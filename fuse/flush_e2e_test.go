@@ -301,10 +301,10 @@ func TestRetryAfterFailedCreate(t *testing.T) {
 	f := testFSOf(assemble(t, c, Options{Root: "/team"}))
 	created := f.create(t, "late", syscall.O_WRONLY|syscall.O_TRUNC)
 	n := f.nodeAt("late")
-	late := content.OpenRequest{Node: n, Status: content.Of(n).BaseStatus(), Flags: syscall.O_WRONLY}
+	late := content.OpenRequest{Node: n, Status: f.Files.Of(n).BaseStatus(), Flags: syscall.O_WRONLY}
 	wantStatus(t, fuse.OK, f.write(created.Fh, 0, strings.Repeat("x", 2000)))
 	f.Release(nil, &fuse.ReleaseIn{Fh: created.Fh})
-	if _, err := content.Of(n).Open(late); !dfs.IsKind(err, dfs.Stale) {
+	if _, err := f.Files.Of(n).Open(late); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("an open of the removed file returned %v, want Stale", err)
 	}
 

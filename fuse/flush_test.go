@@ -10,7 +10,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
@@ -51,7 +50,7 @@ func testMappedPagesMerge(t *testing.T) {
 	f.write(file.Fh, 0, "....")
 	f.fsync(file.Fh)
 	mapped := func(page string) {
-		ok(t, h.Write(&fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, []byte(page)), content.Of(h.Node()).Flush())
+		ok(t, h.Write(&fuse.WriteIn{WriteFlags: fuse.WRITE_CACHE}, []byte(page)), f.Files.Of(h.Node()).Flush())
 	}
 
 	kernel := newSlowKernel()
@@ -149,7 +148,7 @@ func testBusyDirectoryCostsNoInvalidations(t *testing.T) {
 	ctx := t.Context()
 	invalidations := make(chan struct{}, 1000)
 	ok(t, c[0].Mkdir(ctx, "/d"))
-	defer fuseclient.For(c[1]).OnInvalidate(func(path dfs.Path, _ bool) {
+	defer fuseclient.For(c[1]).OnInvalidate(func(path dfs.Path, _ fuseclient.Scope) {
 		if path == "/d" {
 			invalidations <- struct{}{}
 		}
@@ -205,8 +204,8 @@ func testWritesFailAfterRefusedFlush(t *testing.T) {
 	c, _ := nodetest.Embedded(t)
 	f := unmounted(t, c)
 	flushInBackground := func(n *inode.Node) {
-		content.Of(n).FlushIfDue(time.Now().Add(24 * time.Hour))
-		content.Of(n).FlushIfDirty() // This waits for it.
+		f.Files.Of(n).FlushIfDue(time.Now().Add(24 * time.Hour))
+		f.Files.Of(n).FlushIfDirty() // This waits for it.
 	}
 
 	fh := f.create(t, "log", syscall.O_WRONLY).Fh

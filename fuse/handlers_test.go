@@ -68,7 +68,7 @@ func testLateStatus(t *testing.T, f *testFS) {
 
 	f.write(file.Fh, 6, "second ")
 	f.fsync(file.Fh)
-	h, err := content.Of(n).Open(content.OpenRequest{Node: n, Status: old})
+	h, err := f.Files.Of(n).Open(content.OpenRequest{Node: n, Status: old})
 	ok(t, err)
 	late := f.Handles.Add(h, &fuse.InHeader{}, n.ID)
 	if got, _ := f.read(late); got != "first second " {
@@ -244,7 +244,7 @@ func testRacedWrite(t *testing.T, f *testFS) {
 	wantStatus(t, fuse.OK, f.write(file.Fh, 0, "bb"))
 	_, status = f.Write(nil, &fuse.WriteIn{Fh: file.Fh, WriteFlags: fuse.WRITE_CACHE}, []byte("aaac"))
 	wantStatus(t, fuse.OK, status)
-	ok(t, content.Of(f.Inodes.Get(file.NodeId)).Flush())
+	ok(t, f.Files.Of(f.Inodes.Get(file.NodeId)).Flush())
 	f.checkCluster(t, "/raced", "bbac")
 }
 
@@ -744,7 +744,7 @@ func testLateLookup(t *testing.T, f *testFS) {
 	for range 2 {
 		out := &fuse.EntryOut{}
 		e := inode.Entry{Dentry: inode.Dentry{Parent: rootNode, Name: "overtaken"}, Generation: f.Inodes.Generation()}
-		if n, _ := f.Enter(e, old, out); n == nil || out.Size != 11 {
+		if n, _ := f.Enter(f.c, e, old, out); n == nil || out.Size != 11 {
 			t.Errorf("the kernel gets a length of %d", out.Size)
 		}
 		f.Forget(out.NodeId, 1)

@@ -94,8 +94,8 @@ func clusterFor(t testing.TB, o Options) *client.Client {
 	return c[0]
 }
 
-func infoOf(n *inode.Node) (info content.Info) {
-	content.Of(n).Inspect(func(i content.Info) { info = i })
+func (f *testFS) infoOf(n *inode.Node) (info content.Info) {
+	f.Files.Of(n).Inspect(func(i content.Info) { info = i })
 	return info
 }
 

@@ -11,7 +11,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/forebay/forebay/fuse/internal/dataset"
 	"github.com/forebay/forebay/fuse/internal/general"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
@@ -114,12 +113,7 @@ func (f *testFS) restarted(t *testing.T, snapshot []byte) *testFS {
 	return testFSOf(m)
 }
 
-func inodesOf(m *Mounted) *inode.Table {
-	if fs, ok := m.fs.(*dataset.FS); ok {
-		return fs.Inodes
-	}
-	return testFSOf(m).Inodes
-}
+func inodesOf(m *Mounted) *inode.Table { return m.metadata.Inodes }
 
 // checkRecords fails the test if a node was modified without saving its recovery record.
 func checkRecords(t testing.TB, m *Mounted) {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -118,6 +119,72 @@ func TestInvalidations(t *testing.T) {
 			m.waitCached("d/f")
 			test(m, dir, dir.Join("f"))
 		})
+	}
+}
+
+// TestDatasetFollowsLeases checks that a dataset mount, which sees no opens, shows each change
+// although the kernel caches its files for minutes.
+func TestDatasetFollowsLeases(t *testing.T) {
+	all, masters := clusterOf(t, 1, 1)
+	c := all[0]
+	m := mountSupervised(t, c, daemonConfig{Masters: masters, Profile: Dataset, ShortTTL: true})
+	write := func(name, text string) {
+		path := string(m.Root) + "/d/" + name
+		ok(t, c.WriteFile(t.Context(), path, []byte(text), client.WithParents(), client.WithOverwrite()))
+	}
+
+	const files = 40 // So many changes recall the directory's lease.
+	for i := range files {
+		write(fmt.Sprint(i), "old")
+	}
+	for i := range files {
+		m.waitCached(fmt.Sprint("d/", i))
+	}
+
+	for i := range files {
+		write(fmt.Sprint(i), "longer")
+	}
+	for i := range files {
+		m.waitUntil(fmt.Sprint("d/", i), func(info os.FileInfo) bool { return info.Size() == 6 })
+		checkContent(t, m.at(fmt.Sprint("d/", i)), "longer")
+	}
+
+	write("new", "")
+	testenv.Until(t, "the listing has the new file", func() bool {
+		entries, err := os.ReadDir(m.at("d"))
+		return err == nil && len(entries) == files+1
+	})
+}
+
+// TestMetadataIsBounded checks that a mount makes the kernel forget the files beyond its limit, and
+// that only open files have more state than their nodes.
+func TestMetadataIsBounded(t *testing.T) {
+	const files, limit = 3000, MinMetadataBytes / nodeShareBytes
+	store := t.TempDir()
+	for i := range files {
+		ok(t, os.WriteFile(fmt.Sprint(store, "/", i), nil, 0o644))
+	}
+
+	c := cluster(t)
+	ok(t, admin.For(c).Mount(t.Context(), admin.Mount{Path: "/set", URI: "file://" + store}))
+
+	for _, profile := range []Profile{General, Dataset} {
+		m := mounted(t, c, Options{Root: "/set", Profile: profile, MetadataBytes: MinMetadataBytes})
+		held, err := os.Open(m.point + "/0")
+		ok(t, err)
+		_, err = os.ReadDir(m.point)
+		ok(t, err)
+		for i := range files {
+			checkContent(t, fmt.Sprint(m.point, "/", i), "")
+		}
+
+		testenv.Until(t, "the kernel has forgotten the excess", func() bool { return inodesOf(m).Len() <= limit })
+		if profile == General {
+			testenv.Until(t, "only the open file has state", func() bool { return testFSOf(m).Files.Len() == 1 })
+		}
+
+		_, err = held.Stat()
+		ok(t, err, held.Close())
 	}
 }
 

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/dataset"
 	"github.com/forebay/forebay/fuse/internal/general"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
 	"github.com/forebay/forebay/fuse/internal/mountpoint"
 	"github.com/forebay/forebay/fuse/internal/passthrough"
@@ -48,9 +50,11 @@ type Mounted struct {
 	conn           *server.Conn
 	state          *recovery.State // nil without a supervisor
 	fs             fileSystem
+	metadata       *metadata.FS // the part of fs that both profiles have
 	done           chan struct{}
 	backingFiles   *passthrough.Registry // nil with the dataset profile
 	passthroughErr error
+	supervised     atomic.Bool // blocking invalidations are safe; see package kernelcache
 }
 
 // Mount mounts c's namespace at point, an existing directory, and returns once the mount is usable.
@@ -118,12 +122,49 @@ func (m *Mounted) enablePassthrough() error {
 	return m.backingFiles.Enable(m.options.StagingDir)
 }
 
-// startLeases lets the kernel cache the general profile's metadata under cache leases, if the
-// kernel supports FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package
-// kernelcache.
+// startLeases lets the kernel cache metadata under cache leases, if the kernel supports
+// FUSE_EXPIRE_ONLY. It must only be called under a supervisor; see package kernelcache.
 func (m *Mounted) startLeases(resumed bool) {
-	if fs, ok := m.fs.(*general.FS); ok && m.conn.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
-		fs.Leases.Start(m.done, fs.Client, m.conn, resumed)
+	m.supervised.Store(true)
+	if m.conn.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
+		m.metadata.Leases.Start(m.done, m.metadata.Client, m.conn, resumed)
+	}
+}
+
+// pruneInterval is how often a mount compares its nodes with their limit.
+const pruneInterval = 250 * time.Millisecond
+
+// limitNodes asks the kernel to forget the nodes that exceed Options.MetadataBytes, until the
+// connection ends.
+func (m *Mounted) limitNodes() {
+	ticker := time.NewTicker(pruneInterval)
+	defer ticker.Stop()
+
+	for {
+		select {
+		case <-m.conn.Disconnected():
+			return
+		case <-ticker.C:
+			m.prune(m.metadata.Inodes.Excess(int(m.options.MetadataBytes / nodeShareBytes)))
+		}
+	}
+}
+
+func (m *Mounted) prune(nodes []*inode.Node) {
+	ids := make([]uint64, len(nodes))
+	for i, n := range nodes {
+		ids[i] = n.ID
+	}
+	if len(ids) == 0 || m.conn.Prune(ids) || !m.supervised.Load() {
+		return
+	}
+
+	// An older kernel can only drop names, whether they are in use or not. That would break
+	// getcwd(3) in a directory, and mounts on it.
+	for _, n := range nodes {
+		if parent, name := m.metadata.Inodes.LastName(n); !n.IsDir() && m.metadata.Inodes.HasName(n) {
+			m.conn.DropEntry(parent.ID, name)
+		}
 	}
 }
 
@@ -137,7 +178,8 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		Root: o.Root, AllowOther: o.AllowOther, ACL: o.ACL, TTL: max(o.ttl, 0), MaxListedNodes: o.maxListedNodes,
 	}
 	if o.Profile == Dataset {
-		m.fs = dataset.New(cfg)
+		fs := dataset.New(cfg)
+		m.fs, m.metadata = fs, fs.FS
 		return m
 	}
 
@@ -145,13 +187,15 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		Client: cfg.Client, Kernel: m.conn, Supervisor: o.Supervisor, Log: o.Log,
 		MinBytes: o.PassthroughMinBytes, BeforeAcquire: o.beforePassthrough,
 	})
-	m.fs = general.New(general.Config{
+	fs := general.New(general.Config{
 		Config: cfg, Staging: staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state),
 		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
 		NoSymlinks: o.NoSymlinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
 		ReadOnly: o.ReadOnly, LocalLocks: o.LocalLocks,
 		CanMapDirect: func() bool { return m.conn.Attached() && m.conn.Supports(fuse.CAP_DIRECT_IO_ALLOW_MMAP) },
 	})
+
+	m.fs, m.metadata = fs, fs.FS
 	return m
 }
 
@@ -334,6 +378,7 @@ func (m *Mounted) serve() error {
 		return m.options.Hard && err != nil
 	}
 	go m.watchMasters()
+	go m.limitNodes()
 
 	return m.conn.Serve(m.options.Log, m.options.Requests, func() {
 		m.fs.Close()

@@ -19,7 +19,7 @@ func TestOptions(t *testing.T) {
 	}
 
 	o, err = Options{Profile: Dataset, Root: "/train", StagingBytes: 5}.withDefaults()
-	if err != nil || !o.ReadOnly || o.Root != "/train" || o.StagingBytes != 5 || o.ttl != time.Minute {
+	if err != nil || !o.ReadOnly || o.Root != "/train" || o.StagingBytes != 5 || o.ttl != time.Second {
 		t.Errorf("%+v: %v", o, err)
 	}
 

@@ -11,11 +11,11 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/server"
 	"github.com/forebay/forebay/fuse/supervisor"
-	"github.com/forebay/forebay/system/access"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -25,28 +25,28 @@ type Profile string
 const (
 	// General reads and writes with close-to-open consistency.
 	General Profile = "general"
-	// Dataset is read-only, and sees changes only after Options.MetadataTTL.
+	// Dataset is read-only, and lets the kernel open files without a request.
 	Dataset Profile = "dataset"
 )
 
 // Defaults for Options.
 const (
-	DefaultStagingBytes = 64 << 30
+	DefaultStagingBytes  = 64 << 30
+	DefaultMetadataBytes = 1 << 30
+	MinMetadataBytes     = 1 << 20
 	// DefaultPassthroughMinBytes is the size below which reading a file into the page cache costs
 	// little more than setting up passthrough.
 	DefaultPassthroughMinBytes = 4 << 20
 )
 
-// maxMetadataTTL is the upper limit of Options.MetadataTTL. A dataset mount learns that a file in
-// the page cache is still in use only when the kernel repeats its lookup. With a longer TTL,
-// caching policies would consider such a file unused.
-const maxMetadataTTL = access.Interval
+// nodeShareBytes is the part of Options.MetadataBytes that one known file may take.
+const nodeShareBytes = 400
 
 // Options configure a mount. The zero value selects the defaults.
 type Options struct {
 	Root       dfs.Path // the directory to mount; the default is the whole namespace
 	Source     string   // the name in the mount table; the default is "forebay:" and Root
-	Profile    Profile  // the default is General
+	Profile    Profile  // see DefaultProfile
 	ReadOnly   bool     // implied by Dataset
 	NoExec     bool     // forbid executing files
 	AllowOther bool     // let other users access the mount, each under their own name
@@ -78,9 +78,10 @@ type Options struct {
 	NoPassthrough       bool
 	PassthroughMinBytes int64
 
-	// MetadataTTL is how long the kernel caches names and attributes with the Dataset profile. The
-	// default is one minute.
-	MetadataTTL time.Duration
+	// MetadataBytes limits the memory for the files that the mount knows, about 400 bytes each.
+	// Beyond it, the mount asks the kernel to forget files that are not in use. The client's
+	// MetadataCacheBytes should be ClientMetadataBytes of it.
+	MetadataBytes int64
 
 	// Supervisor, if not nil, lets the mount survive a crash of this process. A daemon that resumes
 	// a mount must use the same options as its predecessor.
@@ -93,28 +94,37 @@ type Options struct {
 	recoveryMemory    []byte // holds the recovery state in tests that have no supervisor
 }
 
+// DefaultProfile returns the profile for a mount of root. That is Dataset in a dataset snapshot,
+// whose files cannot change.
+func DefaultProfile(root dfs.Path) Profile {
+	for range snapshot.PossibleRoots(root) {
+		return Dataset
+	}
+	return General
+}
+
+// ClientMetadataBytes returns the part of Options.MetadataBytes that is for the client's cache.
+func ClientMetadataBytes(total int64) int64 { return cmp.Or(total, DefaultMetadataBytes) / 2 }
+
 // withDefaults validates o and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
-	o.Profile = cmp.Or(o.Profile, General)
+	o.Profile = cmp.Or(o.Profile, DefaultProfile(o.Root))
 	switch o.Profile {
 	case General:
-		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, time.Second), cmp.Or(o.maxListedNodes, 1<<15)
 	case Dataset:
-		// maxListedNodes is higher than in the general profile. The daemon can batch block lookups
-		// only for files that have a node in the inode table.
-		o.ttl, o.maxListedNodes = cmp.Or(o.ttl, o.MetadataTTL, time.Minute), cmp.Or(o.maxListedNodes, 1<<18)
 		o.ReadOnly, o.LocalLocks = true, true
 	default:
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", string(o.Profile),
 			"unknown profile: use %s or %s", General, Dataset)
 	}
 
-	if ttl := o.MetadataTTL; ttl != 0 && (o.Profile != Dataset || ttl < time.Second || ttl > maxMetadataTTL) {
+	o.MetadataBytes = cmp.Or(o.MetadataBytes, DefaultMetadataBytes)
+	if o.MetadataBytes < MinMetadataBytes {
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "",
-			"invalid metadata TTL %v: it requires the %s profile and must be from 1s to %v",
-			ttl, Dataset, maxMetadataTTL)
+			"%d bytes are too little memory for metadata: allow at least 1MiB", o.MetadataBytes)
 	}
 
+	o.ttl, o.maxListedNodes = cmp.Or(o.ttl, time.Second), cmp.Or(o.maxListedNodes, 1<<15)
 	o.Root = cmp.Or(o.Root, dfs.Root)
 	o.StagingBytes = cmp.Or(max(o.StagingBytes, 0), DefaultStagingBytes)
 	o.PassthroughMinBytes = cmp.Or(max(o.PassthroughMinBytes, 0), DefaultPassthroughMinBytes)

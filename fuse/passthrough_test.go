@@ -101,7 +101,7 @@ func (l *passthroughTest) open(name string, flags int) *os.File {
 func (l *passthroughTest) node(name string) *inode.Node { return l.f.nodeAt(name) }
 
 func (l *passthroughTest) usesPassthrough(name string) bool {
-	return infoOf(l.node(name)).Backing != nil
+	return l.f.infoOf(l.node(name)).Backing != nil
 }
 
 // checkRead fails the test unless the open file holds want.
@@ -133,21 +133,21 @@ func (l *passthroughTest) checkFile(path string, want []byte) {
 func (l *passthroughTest) waitClosed(name string) {
 	l.Helper()
 	n := l.node(name)
-	testenv.Until(l.T, name+" is closed", func() bool { return infoOf(n).Handles == 0 })
+	testenv.Until(l.T, name+" is closed", func() bool { return l.f.infoOf(n).Handles == 0 })
 }
 
 // tryRelease makes one attempt to release a closed file's backing file.
 func (l *passthroughTest) tryRelease(name string) {
 	l.Helper()
 	l.waitClosed(name)
-	content.Of(l.node(name)).ReleaseBackingIfDue(time.Now().Add(time.Hour))
+	l.f.Files.Of(l.node(name)).ReleaseBackingIfDue(time.Now().Add(time.Hour))
 }
 
 // waitReleased waits until a closed file's backing file is released.
 func (l *passthroughTest) waitReleased(name string) {
 	l.Helper()
 	testenv.Until(l.T, "the backing file of "+name+" is released", func() bool {
-		content.Of(l.node(name)).ReleaseBackingIfDue(time.Now().Add(time.Hour))
+		l.f.Files.Of(l.node(name)).ReleaseBackingIfDue(time.Now().Add(time.Hour))
 		return !l.usesPassthrough(name)
 	})
 }
@@ -554,7 +554,7 @@ func TestPassthroughAllSizes(t *testing.T) {
 			t.Errorf("%s: the daemon read a passthrough file", name)
 		}
 
-		cacheFile, _, _ := f.m.backingFiles.Verification(content.Of(l.node(name)).LastStatus()).Whole()
+		cacheFile, _, _ := f.m.backingFiles.Verification(l.f.Files.Of(l.node(name)).LastStatus()).Whole()
 		l.waitReleased(name)
 		damage(t, cacheFile)
 		l.checkFile(path, want)
@@ -579,7 +579,7 @@ func TestNoPassthroughOfPackedFiles(t *testing.T) {
 		return c.Stats().BytesLocal >= 20*int64(len(want))
 	})
 
-	path, _, _ := f.m.backingFiles.Verification(content.Of(l.node("f")).LastStatus()).Whole()
+	path, _, _ := f.m.backingFiles.Verification(l.f.Files.Of(l.node("f")).LastStatus()).Whole()
 	if path != "" || l.usesPassthrough("f") {
 		t.Errorf("the segment %q can become a backing file", path)
 	}
@@ -681,8 +681,8 @@ func supersededWithoutLookup(l *passthroughTest) {
 	_, err := reader.Stat()
 	ok(l.T, err, reader.Close())
 	testenv.Until(l.T, "the backing file is released", func() bool {
-		content.Of(n).ReleaseBackingIfDue(time.Now().Add(time.Hour))
-		return infoOf(n).Backing == nil
+		l.f.Files.Of(n).ReleaseBackingIfDue(time.Now().Add(time.Hour))
+		return l.f.infoOf(n).Backing == nil
 	})
 
 	var all sync.WaitGroup
@@ -747,7 +747,7 @@ func forgottenDuringFlush(l *passthroughTest) {
 	for i, n := range busy {
 		l.waitClosed(fmt.Sprint("busy", i))
 		locked := make(chan struct{})
-		go content.Of(n).Inspect(func(content.Info) { close(locked); <-unlock })
+		go l.f.Files.Use(n).Inspect(func(content.Info) { close(locked); <-unlock })
 		<-locked
 		l.f.Kernel.DropEntry(rootNode, fmt.Sprint("busy", i))
 		// Pause so that the kernel sends each FORGET separately. A single batch could block only

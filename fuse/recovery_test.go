@@ -190,7 +190,7 @@ func TestSnapshotAfterRestart(t *testing.T) { testenv.Virtual(t, testSnapshotAft
 
 func testSnapshotAfterRestart(t *testing.T) {
 	c, _ := snapshotCluster(t)
-	f := testFSOf(assemble(t, c, Options{Root: snapshotV1 + "/dir"}))
+	f := testFSOf(assemble(t, c, Options{Profile: General, Root: snapshotV1 + "/dir"}))
 	wantStatus(t, fuse.OK, f.getAttr(rootNode, &fuse.AttrOut{}))
 
 	var entry fuse.EntryOut

@@ -16,12 +16,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestOpenWithStaleMetadata checks that a fresh open reads one whole version of an object that was
-// replaced after the mount had learned its length, and is not wholly cached.
+// replaced after the mount had learned its length, and is not wholly cached. An open does not
+// ask the store, so a large object needs a second one.
 func TestOpenWithStaleMetadata(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	for i, c := range []struct{ oldBytes, newBytes, readBefore int }{
@@ -43,8 +45,38 @@ func TestOpenWithStaleMetadata(t *testing.T) {
 		}
 
 		f.Put(key, replacement)
-		if got, err := os.ReadFile(path); err != nil || (string(got) != replacement && string(got) != old) {
+		got, err := os.ReadFile(path)
+		if c.oldBytes > mib && len(got) == 0 && errors.Is(err, syscall.ESTALE) {
+			got, err = os.ReadFile(path)
+		}
+		if err != nil || (string(got) != replacement && string(got) != old) {
 			t.Errorf("%+v: read %d bytes, %d of them zeros: %v", c, len(got), bytes.Count(got, []byte{0}), err)
+		}
+	}
+}
+
+// TestOpenCostsNoRequest checks that opens ask the store nothing within the sync interval, and in
+// a mount that never syncs not even for a small file or for a writer.
+func TestOpenCostsNoRequest(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	ok(t, admin.For(f.c).Mount(t.Context(),
+		admin.Mount{Path: "/never", URI: "s3://bucket/set", Options: f.Options(), SyncInterval: dfs.SyncNever}))
+	f.Put("set/large", strings.Repeat("A", 3*mib))
+	f.Put("set/small", "A")
+
+	for _, c := range []struct {
+		path  string
+		flags int
+	}{
+		{"/s3/set/large", os.O_RDONLY}, {"/never/large", os.O_RDONLY}, {"/never/small", os.O_RDONLY},
+		{"/never/small", os.O_WRONLY},
+	} {
+		ok(t, syscall.Access(f.one.point+c.path, 0))
+		f.Requests()
+		file, err := os.OpenFile(f.one.point+c.path, c.flags, 0)
+		ok(t, err, file.Close())
+		if requests := f.Requests(); len(requests) > 0 {
+			t.Errorf("%+v: the open has sent %q", c, requests)
 		}
 	}
 }

@@ -153,7 +153,7 @@ func TestSnapshotKeepsBytesWithPassthrough(t *testing.T) {
 	createSnapshot(t, c, "/", "v1", admin.SnapshotOptions{Copy: true})
 
 	fixed := &passthroughTest{T: t}
-	o.Root = "/.snapshot/v1"
+	o.Root, o.Profile = "/.snapshot/v1", General
 	fixed.here, fixed.f = mountPassthrough(t, c, o)
 	testenv.Until(t, "the snapshot uses passthrough", func() bool {
 		fixed.f.m.backingFiles.ClearRetryDelays()

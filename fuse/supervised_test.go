@@ -97,8 +97,7 @@ func supervise() (err error) {
 func (p daemonConfig) serve(link *supervisor.Link) error {
 	c, err := hostclient.On(host.NewReal(), client.Config{
 		Masters: p.Masters, Identity: dfs.Identity{User: "root", Groups: []string{"root"}},
-		MetadataCache: p.Profile != Dataset,
-		Timeout:       p.Timeout,
+		MetadataCache: true, Timeout: p.Timeout,
 	})
 	if err != nil {
 		return err
@@ -134,6 +133,10 @@ func (p daemonConfig) serve(link *supervisor.Link) error {
 }
 
 func runCommand(m *Mounted, command string) int {
+	if command == "stat-calls" {
+		return int(m.client.Stats().MetadataCacheMisses + m.client.Stats().MetadataCacheHits)
+	}
+
 	f := testFSOf(m)
 	switch command {
 	case "backing-files":
@@ -142,13 +145,11 @@ func runCommand(m *Mounted, command string) int {
 			file.Inspect(func(i content.Info) { none = i.Backing == nil })
 			return none
 		}))
-	case "stat-calls":
-		return int(f.c.Stats().MetadataCacheMisses + f.c.Stats().MetadataCacheHits)
 	case "invalidate":
 		f.Recovery.Invalidate()
 	case "hang": // blocks the unlink of the open file f, by keeping its lock
 		locked := make(chan struct{})
-		go content.Of(f.Inodes.At(inode.Dentry{Parent: rootNode, Name: "f"})).Inspect(func(content.Info) {
+		go f.Files.Of(f.Inodes.At(inode.Dentry{Parent: rootNode, Name: "f"})).Inspect(func(content.Info) {
 			close(locked)
 			select {}
 		})

@@ -341,7 +341,7 @@ func TestLongListing(t *testing.T) {
 		m := mounted(t, c, Options{Root: "/set", Profile: profile, maxListedNodes: limit})
 		entries, err := os.ReadDir(m.point)
 		ok(t, err)
-		nodes := len(inodesOf(m).Following(inodesOf(m).Get(rootNode), 2*files))
+		nodes := inodesOf(m).Len() - 1
 		if len(entries) != files || nodes != limit {
 			t.Fatalf("%s: %d entries have made %d nodes, want %d and %d", profile, len(entries), nodes, files, limit)
 		}

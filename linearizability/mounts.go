@@ -146,7 +146,7 @@ func (c *readsCluster) startMounts(ctx context.Context) error {
 	}
 
 	for _, name := range []string{"dataset-1", "dataset-2"} {
-		dir, err := c.mount(ctx, name, "--profile", "dataset", "--metadata-ttl", "1s")
+		dir, err := c.mount(ctx, name, "--profile", "dataset")
 		if err != nil {
 			return err
 		}

@@ -26,8 +26,8 @@ const (
 	shorterBytes = 32 << 20
 	longerBytes  = 96 << 20
 
-	// samplesPerRound stays below the number of lookups in one directory that starts statahead,
-	// whose requests race with the reader's.
+	// samplesPerRound stays below the number of lookups in one directory that fetches a second
+	// page of it.
 	samplesPerRound = 7
 )
 

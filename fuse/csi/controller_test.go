@@ -257,7 +257,7 @@ func TestVolumeOf(t *testing.T) {
 		options    []string
 		want       dfs.Path // empty if the request is invalid
 	}{
-		{"/data//set/", nil, []string{"ro,noexec", "profile=dataset", "metadata_ttl=1h"}, "/data/set"},
+		{"/data//set/", nil, []string{"ro,noexec", "profile=dataset", "metadata_size=64MiB"}, "/data/set"},
 		{"../any name", map[string]string{"path": "/data", "csi.storage.k8s.io/pod.name": "p"}, nil, "/data"},
 		{"name", nil, nil, ""},
 		{"/data/../etc", nil, nil, ""},

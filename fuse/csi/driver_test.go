@@ -438,7 +438,7 @@ func (d *driver) testStatic(t *testing.T) {
 	wantCode(t, "unstaging a published volume", v.unstage(), codes.FailedPrecondition)
 	v.remove(reader, writer)
 
-	v = d.static(t, "/data/set", "", "profile=dataset", "metadata-ttl=1h")
+	v = d.static(t, "/data/set", "", "profile=dataset", "metadata-size=64MiB")
 	reader = v.publish(false)
 	if err := os.Remove(reader + "/new"); !errors.Is(err, syscall.EROFS) {
 		t.Errorf("removing a file with the dataset profile gave %v", err)
@@ -460,7 +460,7 @@ func (d *driver) testStatic(t *testing.T) {
 	wantCode(t, "a missing directory", d.static(t, "/missing", "").stage(), codes.NotFound)
 	wantCode(t, "a link", d.static(t, "/link", "").stage(), codes.FailedPrecondition)
 	wantCode(t, "a path through a link", d.static(t, "/link/set", "").stage(), codes.FailedPrecondition)
-	wantCode(t, "a TTL without its profile", d.static(t, "/data", "", "metadata-ttl=1h").stage(), codes.InvalidArgument)
+	wantCode(t, "too little memory", d.static(t, "/data", "", "metadata-size=1KiB").stage(), codes.InvalidArgument)
 	d.checkIdle(t)
 }
 

@@ -24,6 +24,8 @@ package model
 import (
 	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
@@ -194,9 +196,9 @@ func (m *Model) Message(x world.Message) time.Duration {
 	case *proto.ResultBatch:
 		for _, r := range body.Results {
 			if c := m.operation(List); x.Server {
-				ns += c.ServerEntryNs * float64(len(r.Entries))
+				ns += c.ServerEntryNs * float64(entriesOf(r))
 			} else {
-				ns += c.ClientEntryNs * float64(len(r.Entries))
+				ns += c.ClientEntryNs * float64(entriesOf(r))
 			}
 		}
 	case *proto.ReadManifestResponse:
@@ -205,6 +207,17 @@ func (m *Model) Message(x world.Message) time.Duration {
 		ns += m.operation(Other).ServerNs * float64(len(body.Operations))
 	}
 	return time.Duration(ns)
+}
+
+// entriesOf returns the number of entries in a page of a listing. Those of a shared page are
+// already encoded, as unknown fields. Calibration measures such pages.
+func entriesOf(r *proto.Result) int {
+	entries := len(r.Entries)
+	for encoded := r.ProtoReflect().GetUnknown(); len(encoded) > 0; entries++ {
+		_, _, n := protowire.ConsumeField(encoded)
+		encoded = encoded[n:]
+	}
+	return entries
 }
 
 // Estimated costs of a dataset snapshot's manifest chunks, which calibration does not measure.

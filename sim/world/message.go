@@ -1,6 +1,8 @@
 package world
 
 import (
+	"slices"
+
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
@@ -9,6 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 // codec serializes messages with the call's gRPC codec, so that the two endpoints share no memory.
@@ -58,12 +62,21 @@ const zeroCopyBytes = 32 << 10
 // their size. Otherwise 30,000 clients that each list 3,000 workers would copy 11 GB. Neither
 // servers nor clients modify such responses.
 func (c codec) encodeResponse(m any) (frame, error) {
-	if whole, ok := m.(proto.Message); ok && !c.copies && c.Name() == protocodec.Name {
+	if whole, ok := m.(proto.Message); ok && !c.copies && c.Name() == protocodec.Name && !isPartlyEncoded(whole) {
 		if size := (proto.MarshalOptions{UseCachedSize: true}).Size(whole); size >= zeroCopyBytes {
 			return frame{whole: whole, size: size + frameBytes}, nil
 		}
 	}
 	return c.encode(m)
+}
+
+// isPartlyEncoded reports whether m has a shared page of a listing, whose entries appear only when
+// that is decoded.
+func isPartlyEncoded(m proto.Message) bool {
+	batch, _ := m.(*pb.ResultBatch)
+	return slices.ContainsFunc(batch.GetResults(), func(r *pb.Result) bool {
+		return len(r.ProtoReflect().GetUnknown()) > 0
+	})
 }
 
 // decode deserializes a frame and frees its buffers, even on error.

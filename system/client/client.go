@@ -69,6 +69,9 @@ type Config struct {
 	// consistency. When another client changes a cached file, the change waits until this client
 	// has acknowledged the invalidation.
 	MetadataCache bool
+	// MetadataCacheBytes limits the memory of that cache, in which a file takes about 150 bytes.
+	// The default is 512 MiB.
+	MetadataCacheBytes int64
 	// TrustListings lets Stat report a name as missing because a listing within the sync interval
 	// lacked it, as a FUSE mount does. Otherwise every miss costs a lookup in the under store, and
 	// sees what another program has just created. MetadataCache implies it.
@@ -166,7 +169,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
 		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: env.Pin,
 		TrustListings: cfg.TrustListings || cfg.MetadataCache, Coalescer: env.Coalescer,
-		DisablePrefetch: cfg.DisablePrefetch,
+		DisablePrefetch: cfg.DisablePrefetch, MetadataCacheBytes: cfg.MetadataCacheBytes,
 	}, transportConn)
 	if err != nil {
 		return nil, err
@@ -174,7 +177,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 
 	view := conn.As(cfg.Identity)
 	cache := metacache.New(conn)
-	data := blockio.New(view, cache.Following, shared.Data)
+	data := blockio.New(view, shared.Data)
 	return &Client{
 		p: parts.Parts{
 			View: view, Data: data, Cache: cache, Snapshots: snapshots.New(data), Locks: new(parts.Lazy),

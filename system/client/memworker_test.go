@@ -7,7 +7,6 @@ import (
 	"hash/crc32"
 	"io"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -49,8 +48,7 @@ type memWorker struct {
 	// here, if set, returns the extents for OpenLocal. It is called without mu.
 	here func(*pb.LocalRead) *pb.LocalExtent
 	// backing, if set, handles UpdateBackingFile.
-	backing          func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
-	speculativeCalls atomic.Int64 // number of speculative OpenLocal calls
+	backing func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
 }
 
 func (w *memWorker) OpenLocal(_ context.Context, q *pb.OpenLocalRequest) (*pb.OpenLocalResponse, error) {
@@ -60,10 +58,6 @@ func (w *memWorker) OpenLocal(_ context.Context, q *pb.OpenLocalRequest) (*pb.Op
 			here = w.here
 		}
 	})
-
-	if q.Speculative {
-		w.speculativeCalls.Add(1)
-	}
 
 	response := &pb.OpenLocalResponse{}
 	for _, read := range q.Reads {

@@ -139,6 +139,8 @@ type FileStatus struct {
 	Located            bool   // block locations were requested
 	Links              int    // the POSIX link count, which is 1 for a file; 0 if it is not from a master
 	Unreadable         bool   // the caller may not read the content or extended attributes
+	// NeverSynced is set if the under-store mount has the sync interval SyncNever.
+	NeverSynced bool `json:"-"`
 	// Token is the block token that the client shows to workers. It is opaque, may be empty, and
 	// works only for the principal that obtained the status.
 	Token string `json:"-"`

@@ -6,10 +6,17 @@ import (
 )
 
 // Mutex is a FIFO lock that may be held while blocking, and whose Lock can be canceled.
-type Mutex struct{ s *Semaphore }
+type Mutex struct{ s Semaphore }
 
 // NewMutex returns an unlocked mutex.
-func NewMutex(h Host) *Mutex { return &Mutex{s: NewSemaphore(h, 1)} }
+func NewMutex(h Host) *Mutex {
+	m := new(Mutex)
+	m.Init(h)
+	return m
+}
+
+// Init prepares a Mutex that is part of another value.
+func (m *Mutex) Init(h Host) { m.s.h, m.s.capacity = h, 1 }
 
 // Lock blocks until it has the lock, or returns ctx.Err(). A free lock is acquired even if ctx has
 // ended.

@@ -172,6 +172,13 @@ func ListenForMetadata(h Host, addr string) (Server, error) {
 		grpc.InitialWindowSize(metadataWindowBytes))
 }
 
+// ListenForData is like h.Listen, but keeps goroutines for its calls. Growing the stack of a new
+// one costs as much as reading a small file.
+func ListenForData(h Host, addr string) (Server, error) {
+	const goroutines = 32 // Further calls get their own.
+	return h.Listen(addr, grpc.NumStreamWorkers(goroutines))
+}
+
 // Listen implements Host.
 func (*Real) Listen(addr string, options ...grpc.ServerOption) (Server, error) {
 	l, err := sockets.Listen(addr)

@@ -1,11 +1,11 @@
 package master
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -108,17 +108,12 @@ func (w *cachingClient) mustLease(paths ...string) {
 func (w *cachingClient) leaseOn(p string) time.Duration {
 	op := &proto.Operation{Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{Path: p, StreamId: w.id}}}
 	res := w.r.must(op)
-	return time.Duration(cmp.Or(res.FreshNs, res.LeaseNs))
+	return time.Duration(res.CacheLease.GetStatusNs())
 }
 
-// opFilter returns a lookup of p that, if p is missing, requests a Bloom filter of the names in its
-// directory.
-func (w *cachingClient) opFilter(p string, id uint64) *proto.Operation {
-	return &proto.Operation{
-		Kind: &proto.Operation_GetStatus{GetStatus: &proto.GetStatus{
-			Path: p, StreamId: w.id, Filter: id, TrustListing: true,
-		}},
-	}
+// opPage returns a listing of p that requests a cache lease.
+func (w *cachingClient) opPage(p string) *proto.Operation {
+	return &proto.Operation{Kind: &proto.Operation_ListStatus{ListStatus: &proto.ListStatus{Path: p, StreamId: w.id}}}
 }
 
 // start runs an operation in the background as another client.
@@ -157,7 +152,7 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 	}{
 		{"attribute", opMode("/d/f", 0o600, false), []string{"/d/f"}, nil,
 			ops{opStat("/d/f"), opList("/d"), opMode("/d/f", 0o640, false)},
-			ops{opStat("/d/g"), opStat("/d"), opList("/e"), opMode("/d/g", 0o640, false)}},
+			ops{opStat("/d/g"), opStat("/d"), opList("/e"), opMode("/e/x", 0o640, false)}},
 		{"rename away", opRename("/d/f", "/e/h"), []string{"/d/f"}, nil,
 			ops{opStat("/e/h"), opList("/e"), opList("/d"), opRename("/e/h", "/e/i")},
 			ops{opStat("/d/g"), opList("/")}},
@@ -213,7 +208,7 @@ func TestChangesWaitForInvalidation(t *testing.T) {
 }
 
 // TestPendingInvalidationBlocksDependents checks two things that must wait while another client has
-// not acknowledged an invalidation: returning a directory's name filter that would reveal a
+// not acknowledged an invalidation: returning a page of a directory that would reveal a
 // removal, and creating an entry below a new or renamed directory.
 func TestPendingInvalidationBlocksDependents(t *testing.T) {
 	onVirtualTime(t, func(r *rig) {
@@ -223,21 +218,21 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 		slow.mustLease("/d/f")
 		r.start(opRemove("/d/f", false))
 
-		filtered := r.h.NewEvent()
-		r.h.Go("filter", func() {
-			if res, _ := r.do(quick.opFilter("/d/none", 5)); len(res.GetNames()) != dfs.NameFilterBytes {
-				t.Errorf("the result has no name filter: %v", res)
+		listed := r.h.NewEvent()
+		r.h.Go("list", func() {
+			if res, _ := r.do(quick.opPage("/d")); !res.GetCacheLease().GetAbsence() {
+				t.Errorf("the result has no lease: %v", res)
 			}
-			filtered.Set()
+			listed.Set()
 		})
 
 		r.sleep(time.Millisecond)
-		if filtered.IsSet() {
-			t.Error("the name filter was returned before the acknowledgement")
+		if listed.IsSet() {
+			t.Error("the page was returned before the acknowledgement")
 		}
 
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
-		_ = filtered.Wait(context.Background())
+		_ = listed.Wait(context.Background())
 
 		r.start(opRename("/e", "/d"))
 		made := r.start(opMkdir("/d/below/new"))
@@ -247,11 +242,11 @@ func TestPendingInvalidationBlocksDependents(t *testing.T) {
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
 		_ = made.Wait(context.Background())
 
-		_, _ = r.do(slow.opFilter("/other/none", 7))
+		_, _ = r.do(slow.opPage("/other"))
 		r.start(opMkdir("/other/unknown"))
 		made = r.start(opMkdir("/other/unknown/new"))
 		if made.IsSet() {
-			t.Error("mkdir below a directory that a client's filter lacks was not blocked")
+			t.Error("mkdir below a directory that a client knows to be absent was not blocked")
 		}
 		slow.send(&proto.CallbackRequest{Acknowledged: slow.receive().Number})
 		_ = made.Wait(context.Background())
@@ -452,9 +447,9 @@ func TestLeaseDuration(t *testing.T) {
 
 		// The last quarter of the interval is left for refreshing the status.
 		for path, want := range map[string]time.Duration{
-			"/0/f": coherence.MaxLease, "/1/f": 0, "/2/f": 25 * time.Second, "/": coherence.MaxLease,
+			"/0/f": math.MaxInt64, "/1/f": 0, "/2/f": 25 * time.Second, "/": math.MaxInt64,
 		} {
-			if got := w.leaseOn(path); got.Round(time.Second) != want {
+			if got := w.leaseOn(path); got.Round(time.Second) != want.Round(time.Second) {
 				t.Errorf("%s has a lease of %v, want %v", path, got, want)
 			}
 		}

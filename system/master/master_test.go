@@ -182,6 +182,12 @@ func (r *rig) batch(ops ...*proto.Operation) []*proto.Result {
 	if res.BatchId != 7 || len(res.Results) != len(ops) {
 		r.t.Fatalf("batch %d with %d results for %d operations", res.BatchId, len(res.Results), len(ops))
 	}
+
+	for _, result := range res.Results { // Decode the shared pages of listings, as a client does.
+		if page := result.ProtoReflect().GetUnknown(); len(page) > 0 && result.UnmarshalVT(page) != nil {
+			r.t.Fatal("a shared page is malformed")
+		}
+	}
 	return res.Results
 }
 

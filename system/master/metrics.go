@@ -113,9 +113,10 @@ func (m *Master) Metrics() []Metric {
 
 		m.leaderMetric("callback_streams", "Clients that cache metadata.",
 			func(l *leader) int { _, streams := l.leases.Len(); return streams }),
-		m.leaderMetric("cache_leases", "Directory entries that clients may cache, counted once per client.",
+		m.leaderMetric("cache_leases", "Directories that clients may cache, counted once per client.",
 			func(l *leader) int { grants, _ := l.leases.Len(); return grants }),
-		metric("cache_invalidations_total", "Cache leases invalidated by changes.", m.leaseCounters.Invalidations.Load),
+		metric("cache_invalidations_total", "Invalidations sent to clients.", m.leaseCounters.Invalidations.Load),
+		metric("cache_recalls_total", "Recalls of the cache leases on a busy directory.", m.leaseCounters.Recalls.Load),
 		metric("invalidation_waits_total", "Replies that waited for clients to acknowledge an invalidation.",
 			m.leaseCounters.Waits.Load),
 		metric("callback_timeouts_total", "Callback streams closed for not acknowledging an invalidation in time.",

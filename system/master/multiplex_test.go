@@ -15,7 +15,7 @@ import (
 
 // openMany opens a multiplexed stream whose channels 1 and 2 hold leases on /f and /g.
 func (r *rig) openMany() *cachingClient {
-	r.createFiles(nil, "/f", "/g")
+	r.createFiles([]string{"/d"}, "/f", "/d/g")
 	w := &cachingClient{
 		r: r, in: host.NewQueue[*proto.CallbackRequest](r.h, 9), out: host.NewQueue[*proto.CallbackResponse](r.h, 9),
 		ended: r.h.NewEvent(),
@@ -27,7 +27,7 @@ func (r *rig) openMany() *cachingClient {
 		w.ended.Set()
 	})
 
-	for i, path := range []string{"/f", "/g"} {
+	for i, path := range []string{"/f", "/d/g"} {
 		channel := uint64(i + 1)
 		w.session = r.must(opSession(channel + 100)).Session
 		w.send(&proto.CallbackRequest{Channel: channel, Session: w.session})
@@ -139,21 +139,6 @@ func TestChannelsEndWithTheEpoch(t *testing.T) {
 		r.sleep(time.Millisecond)
 		if !w.ended.IsSet() || !dfs.IsKind(w.err, dfs.NotLeader) {
 			t.Errorf("stream ended: %v, with %v", w.ended.IsSet(), w.err)
-		}
-	})
-}
-
-// TestStataheadSkipsStore checks that a prefetched status never causes an under-store request.
-func TestStataheadSkipsStore(t *testing.T) {
-	onVirtualTime(t, func(r *rig) {
-		r.createFiles(nil, "/known")
-		r.must(opMount("/m", "mem://ahead", false))
-		for path, answered := range map[string]bool{"/known": true, "/m/unknown": false} {
-			op := opStat(path)
-			op.GetGetStatus().Statahead, op.GetGetStatus().SyncOverride = true, true
-			if got := r.must(op); (got.Status != nil) != answered {
-				t.Errorf("%s: %v", path, got)
-			}
 		}
 	})
 }

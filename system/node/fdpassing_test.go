@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -53,27 +52,14 @@ func TestPassedDescriptors(t *testing.T) {
 		t.Errorf("%d bytes, %d of them by short-circuit read: %v", len(got), cl.Stats().BytesLocal, err)
 	}
 
-	s, err := cl.Stat(ctx, "/small")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	got, err := cl.ReadFile(ctx, "/small") // This shows the client that small files are local too.
-	if err != nil {
-		t.Fatal(err)
-	}
-	clear(got)
-
-	// Retry, because the client uses the batched small-file path only after many reads.
-	readSmall := func() bool {
-		for range 500 {
-			if fuseclient.For(cl).ReadSmallFile(ctx, s, got, nil) {
-				return true
-			}
+	readSmall := func() (local bool) {
+		before := cl.Stats().BytesLocal
+		if got, err := cl.ReadFile(ctx, "/small"); err != nil || !bytes.Equal(got, small) {
+			t.Errorf("the small file has %d bytes, or wrong ones: %v", len(got), err)
 		}
-		return false
+		return cl.Stats().BytesLocal > before
 	}
-	if !readSmall() || !bytes.Equal(got, small) {
+	if !readSmall() {
 		t.Error("the small file was not read by a short-circuit read")
 	}
 

@@ -16,12 +16,12 @@ func TestPackedReadsOfAnotherUser(t *testing.T) {
 	for range 200 {
 		r.epoch()
 	}
-	if n := r.h.packedExtents.Load(); n == 0 || n > 40 {
+	if n := r.h.lookups.Load(); n == 0 || n > 40 {
 		t.Errorf("2000 reads have made %d lookups of packed files, want 1 to 40", n)
 	}
 
 	testenv.Until(t, "the reads share calls", r.epoch)
-	if tokens, local := r.h.segmentTokens.Load(), r.reader.Stats().BytesLocal; tokens != 0 || local != 0 {
+	if tokens, local := r.h.segmentExtents.Load(), r.reader.Stats().BytesLocal; tokens != 0 || local != 0 {
 		t.Errorf("the user got %d descriptor tokens for segments, and read %d bytes from them", tokens, local)
 	}
 

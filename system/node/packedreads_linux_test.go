@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -28,14 +29,14 @@ import (
 )
 
 // readerHost opens files as a given user, and counts its client's lookups. Its clock is stopped, so
-// that the client's read rate does not depend on the machine.
+// that locations do not expire by chance.
 type readerHost struct {
 	*host.Real
 	uid     int
 	started time.Time
 	elapsed atomic.Int64
 
-	lookups, packedExtents, segmentTokens atomic.Int64
+	lookups, segmentExtents atomic.Int64
 }
 
 func (h *readerHost) Now() time.Time { return h.started.Add(time.Duration(h.elapsed.Load())) }
@@ -69,12 +70,16 @@ func (h *readerHost) count(
 	options ...grpc.CallOption,
 ) error {
 	err := invoke(ctx, method, request, reply, conn, options...)
-	response, _ := reply.(*proto.OpenLocalResponse)
-	for _, e := range response.GetExtents() {
-		h.lookups.Add(1)
-		if filepath.Ext(e.Path) == ".pack" {
-			h.packedExtents.Add(1)
-			h.segmentTokens.Add(int64(min(len(e.DescriptorToken), 1)))
+	switch response := reply.(type) {
+	case *proto.ReadFilesResponse:
+		for _, f := range response.Files {
+			h.lookups.Add(int64(min(len(f.Segment), 1)))
+		}
+	case *proto.OpenLocalResponse:
+		for _, e := range response.Extents {
+			if filepath.Ext(e.Path) == ".pack" {
+				h.segmentExtents.Add(1)
+			}
 		}
 	}
 	return err
@@ -138,12 +143,18 @@ func (r *packedReads) cache(length int64) *dfs.FileStatus {
 // read reads a file as a FUSE mount does, and reports whether ReadSmallFile has served it.
 func (r *packedReads) read(s *dfs.FileStatus) bool {
 	got := make([]byte, s.Length)
-	served := fuseclient.For(r.reader).ReadSmallFile(r.Context(), s, got, nil)
+	served := fuseclient.For(r.reader).ReadSmallFile(r.Context(), s, got, 0)
 
 	var err error
 	if !served {
-		got, err = r.reader.ReadFile(r.Context(), string(s.Path))
+		var f *client.File
+		f, err = r.reader.OpenStatus(r.Context(), s, fuseclient.AfterSmallMiss())
+		if err == nil {
+			defer f.Close()
+			_, err = io.ReadFull(f, got)
+		}
 	}
+
 	if err != nil || !bytes.Equal(got, packedContent(s.Length)) {
 		r.Errorf("%s: wrong content, error %v", s.Path, err)
 	}
@@ -178,7 +189,7 @@ func testPackedShortCircuitReads(t *testing.T) {
 
 	part := make([]byte, 70_000)
 	_, err = f.ReadAt(part, 66_000)
-	if err != nil || !bytes.Equal(part, packedContent(200_000)[66_000:136_000]) || r.h.packedExtents.Load() != 1 ||
+	if err != nil || !bytes.Equal(part, packedContent(200_000)[66_000:136_000]) || r.h.lookups.Load() != 1 ||
 		r.reader.Stats().BytesLocal != 70_000 {
 		t.Fatalf("a range of a packed file was not read directly: %v", err)
 	}
@@ -229,4 +240,38 @@ func testEvictedRecordsAreCachedAgain(t *testing.T) {
 	pinned.Pinned = true
 	r.read(pinned)
 	testenv.Until(t, "one read has cached a pinned file", func() bool { return cached(pinned) })
+}
+
+// TestSegmentsAreLocatedAtOnce checks that the first epoch of a new client needs few calls, and
+// that the worker reports its reads to the leader in place of the client.
+func TestSegmentsAreLocatedAtOnce(t *testing.T) { testenv.Virtual(t, testSegmentsAreLocatedAtOnce) }
+
+func testSegmentsAreLocatedAtOnce(t *testing.T) {
+	var lengths []int64
+	for length := range int64(30) {
+		lengths = append(lengths, 1000+length)
+	}
+
+	r := newPackedReads(t, os.Geteuid(), lengths...)
+	for _, s := range r.files {
+		if !r.read(s) {
+			t.Errorf("%s was not read as a small file", s.Path)
+		}
+	}
+	if lookups, noted := r.h.lookups.Load(), r.reader.Stats().AccessesNoted; lookups != 9 || noted != 0 {
+		t.Errorf("%d lookups and %d accesses for the leader, want 9 and 0", lookups, noted)
+	}
+
+	for what, change := range map[string]func(*dfs.FileStatus){
+		"of another version": func(s *dfs.FileStatus) { s.Version++ },
+		"of another length":  func(s *dfs.FileStatus) { s.Length++ },
+		"unreadable":         func(s *dfs.FileStatus) { s.Unreadable = true },
+		"unpersisted":        func(s *dfs.FileStatus) { s.Persist = dfs.ToBePersisted },
+	} {
+		s := *r.files[0]
+		change(&s)
+		if fuseclient.For(r.reader).ReadSmallFile(t.Context(), &s, make([]byte, s.Length), 0) {
+			t.Errorf("a file that is %s was read", what)
+		}
+	}
 }

@@ -78,7 +78,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 	}
 
 	h = secure.Host(h)
-	server, err := h.Listen(c.Address)
+	server, err := host.ListenForData(h, c.Address)
 	if err != nil {
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"math/bits"
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -42,6 +43,17 @@ type Record struct {
 	File   dfs.FileVersion
 	Offset int64 // of the record in the segment
 	Length int64 // of the file, from 1 to MaxFileBytes
+}
+
+// Key returns a hash by which a client remembers the location of a record. A file that has been
+// pinned since then has another key: if it was evicted, its next read must cache it again.
+func Key(file dfs.FileVersion, pinned bool) uint64 {
+	const odd = 0x9e3779b97f4a7c15
+	key := bits.RotateLeft64(uint64(file.Inode)*odd, 32) ^ file.Version*odd
+	if pinned {
+		return ^key
+	}
+	return key
 }
 
 // RecordBytes returns the size of the record of a file with the given length.

@@ -597,6 +597,7 @@ type FileStatus struct {
 	// have the same one.
 	SharedInode   uint64 `protobuf:"varint,46,opt,name=shared_inode,json=sharedInode,proto3" json:"shared_inode,omitempty"`
 	SharedVersion uint64 `protobuf:"varint,47,opt,name=shared_version,json=sharedVersion,proto3" json:"shared_version,omitempty"`
+	NeverSynced   bool   `protobuf:"varint,48,opt,name=never_synced,json=neverSynced,proto3" json:"never_synced,omitempty"` // the sync interval of its under-store mount is never
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -881,6 +882,13 @@ func (x *FileStatus) GetSharedVersion() uint64 {
 		return x.SharedVersion
 	}
 	return 0
+}
+
+func (x *FileStatus) GetNeverSynced() bool {
+	if x != nil {
+		return x.NeverSynced
+	}
+	return false
 }
 
 // SnapshotEntry is a dfs.SnapshotEntry.
@@ -1914,7 +1922,8 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x05scope\x18\x04 \x01(\v2\x11.forebay.v1.ScopeR\x05scope\"8\n" +
 	"\x05Scope\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
-	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\xef\t\n" +
+	"\tread_only\x18\x02 \x01(\bR\breadOnly\"\x92\n" +
+	"\n" +
 	"\n" +
 	"FileStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -1959,7 +1968,8 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x10pinned_by_policy\x18, \x01(\bR\x0epinnedByPolicy\x12'\n" +
 	"\x0fpolicy_replicas\x18- \x01(\x05R\x0epolicyReplicas\x12!\n" +
 	"\fshared_inode\x18. \x01(\x04R\vsharedInode\x12%\n" +
-	"\x0eshared_version\x18/ \x01(\x04R\rsharedVersion\x1a8\n" +
+	"\x0eshared_version\x18/ \x01(\x04R\rsharedVersion\x12!\n" +
+	"\fnever_synced\x180 \x01(\bR\vneverSynced\x1a8\n" +
 	"\n" +
 	"XattrEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +

@@ -238,6 +238,18 @@ func (m *FileStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.NeverSynced {
+		i--
+		if m.NeverSynced {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0x80
+	}
 	if m.SharedVersion != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SharedVersion))
 		i--
@@ -1636,6 +1648,9 @@ func (m *FileStatus) SizeVT() (n int) {
 	}
 	if m.SharedVersion != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.SharedVersion))
+	}
+	if m.NeverSynced {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -3517,6 +3532,26 @@ func (m *FileStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 48:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field NeverSynced", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.NeverSynced = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -1483,11 +1483,15 @@ func (x *OfferBlocksResponse) GetResults() []*PrefetchResult {
 }
 
 type ReadFilesRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Files         []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256, with 8 MiB in all
-	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	CachedOnly    bool                   `protobuf:"varint,3,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // a file that is not cached fails with NotFound, and does not count as read
-	Reader        *Reader                `protobuf:"bytes,4,opt,name=reader,proto3" json:"reader,omitempty"`                            // as in ReadRequest
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Files      []*FileRef             `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // at most 256, with 8 MiB in all
+	ReadType   ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	CachedOnly bool                   `protobuf:"varint,3,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"` // a file that is not cached fails with NotFound, and does not count as read
+	Reader     *Reader                `protobuf:"bytes,4,opt,name=reader,proto3" json:"reader,omitempty"`                            // as in ReadRequest
+	// Return the location of each file's record instead of its data. A file that is not packed fails
+	// with NotFound. The client reports its reads with ReportLocalReads.
+	Locate        bool `protobuf:"varint,5,opt,name=locate,proto3" json:"locate,omitempty"`
+	Neighbors     bool `protobuf:"varint,6,opt,name=neighbors,proto3" json:"neighbors,omitempty"` // with locate and a single file, also locate the other records of its segment
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1550,6 +1554,20 @@ func (x *ReadFilesRequest) GetReader() *Reader {
 	return nil
 }
 
+func (x *ReadFilesRequest) GetLocate() bool {
+	if x != nil {
+		return x.Locate
+	}
+	return false
+}
+
+func (x *ReadFilesRequest) GetNeighbors() bool {
+	if x != nil {
+		return x.Neighbors
+	}
+	return false
+}
+
 type ReadFilesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileData            `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"` // in request order
@@ -1595,14 +1613,21 @@ func (x *ReadFilesResponse) GetFiles() []*FileData {
 }
 
 type FileData struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Error         *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Cached        bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // all of the data came from the cache
-	Crc32C        uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
-	Data          []byte                 `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
-	Relay         *Relay                 `protobuf:"bytes,5,opt,name=relay,proto3" json:"relay,omitempty"` // where to read the file next time; see ReadResponse.relay
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Error  *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Cached bool                   `protobuf:"varint,2,opt,name=cached,proto3" json:"cached,omitempty"` // all of the data came from the cache
+	Crc32C uint32                 `protobuf:"varint,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // checksum of data
+	Data   []byte                 `protobuf:"bytes,4,opt,name=data,proto3" json:"data,omitempty"`
+	Relay  *Relay                 `protobuf:"bytes,5,opt,name=relay,proto3" json:"relay,omitempty"` // where to read the file next time; see ReadResponse.relay
+	// For locate, the path of a segment and the offset of the record in it. The record has its own
+	// checksums. A segment also holds other users' files, so the worker never passes its descriptor.
+	Segment      string `protobuf:"bytes,6,opt,name=segment,proto3" json:"segment,omitempty"`
+	RecordOffset int64  `protobuf:"varint,7,opt,name=record_offset,json=recordOffset,proto3" json:"record_offset,omitempty"`
+	// For neighbors, the packed.Key and the offset of each of up to 65,536 records.
+	NeighborKeys    []uint64 `protobuf:"fixed64,8,rep,packed,name=neighbor_keys,json=neighborKeys,proto3" json:"neighbor_keys,omitempty"`
+	NeighborOffsets []uint32 `protobuf:"fixed32,9,rep,packed,name=neighbor_offsets,json=neighborOffsets,proto3" json:"neighbor_offsets,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *FileData) Reset() {
@@ -1666,6 +1691,34 @@ func (x *FileData) GetData() []byte {
 func (x *FileData) GetRelay() *Relay {
 	if x != nil {
 		return x.Relay
+	}
+	return nil
+}
+
+func (x *FileData) GetSegment() string {
+	if x != nil {
+		return x.Segment
+	}
+	return ""
+}
+
+func (x *FileData) GetRecordOffset() int64 {
+	if x != nil {
+		return x.RecordOffset
+	}
+	return 0
+}
+
+func (x *FileData) GetNeighborKeys() []uint64 {
+	if x != nil {
+		return x.NeighborKeys
+	}
+	return nil
+}
+
+func (x *FileData) GetNeighborOffsets() []uint32 {
+	if x != nil {
+		return x.NeighborOffsets
 	}
 	return nil
 }
@@ -2556,13 +2609,9 @@ func (x *CheckResponse) GetDifferentPages() int64 {
 }
 
 type OpenLocalRequest struct {
-	state    protoimpl.MessageState `protogen:"open.v1"`
-	Reads    []*LocalRead           `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"` // at most 256
-	ReadType ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
-	// The request is a prefetch, and the client might not read these files. The worker therefore does
-	// not update their access times. If the client does read one, it reports that access to the
-	// master.
-	Speculative   bool `protobuf:"varint,3,opt,name=speculative,proto3" json:"speculative,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reads         []*LocalRead           `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"` // at most 256
+	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2609,13 +2658,6 @@ func (x *OpenLocalRequest) GetReadType() ReadType {
 		return x.ReadType
 	}
 	return ReadType_READ_TYPE_CACHE
-}
-
-func (x *OpenLocalRequest) GetSpeculative() bool {
-	if x != nil {
-		return x.Speculative
-	}
-	return false
 }
 
 // LocalRead selects the cached extent that contains an offset.
@@ -2721,7 +2763,7 @@ func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
 type LocalExtent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cache file, in which each byte is at the same offset as in the original file. It is empty
-	// if the data is not cached.
+	// if the data is not cached, or is packed; see ReadFilesRequest.locate.
 	Path       string   `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Offset     int64    `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"` // a multiple of the page size
 	Length     int64    `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
@@ -2730,13 +2772,8 @@ type LocalExtent struct {
 	// A client that cannot open path can exchange this token for a file descriptor. It is empty if
 	// the worker does not pass descriptors.
 	DescriptorToken []byte `protobuf:"bytes,6,opt,name=descriptor_token,json=descriptorToken,proto3" json:"descriptor_token,omitempty"`
-	// If packed is set, path is a segment, and the whole file is the record at record_offset. The
-	// record has its own checksums. A segment also holds other users' files, so the worker never
-	// issues a descriptor token for it.
-	Packed        bool  `protobuf:"varint,7,opt,name=packed,proto3" json:"packed,omitempty"`
-	RecordOffset  int64 `protobuf:"varint,8,opt,name=record_offset,json=recordOffset,proto3" json:"record_offset,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LocalExtent) Reset() {
@@ -2809,20 +2846,6 @@ func (x *LocalExtent) GetDescriptorToken() []byte {
 		return x.DescriptorToken
 	}
 	return nil
-}
-
-func (x *LocalExtent) GetPacked() bool {
-	if x != nil {
-		return x.Packed
-	}
-	return false
-}
-
-func (x *LocalExtent) GetRecordOffset() int64 {
-	if x != nil {
-		return x.RecordOffset
-	}
-	return 0
 }
 
 type ReportLocalReadsRequest struct {
@@ -3959,21 +3982,27 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12)\n" +
 	"\x06ranges\x18\x02 \x03(\v2\x11.forebay.v1.RangeR\x06ranges\"K\n" +
 	"\x13OfferBlocksResponse\x124\n" +
-	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"\xbd\x01\n" +
+	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"\xf3\x01\n" +
 	"\x10ReadFilesRequest\x12)\n" +
 	"\x05files\x18\x01 \x03(\v2\x13.forebay.v1.FileRefR\x05files\x121\n" +
 	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x03 \x01(\bR\n" +
 	"cachedOnly\x12*\n" +
-	"\x06reader\x18\x04 \x01(\v2\x12.forebay.v1.ReaderR\x06reader\"?\n" +
+	"\x06reader\x18\x04 \x01(\v2\x12.forebay.v1.ReaderR\x06reader\x12\x16\n" +
+	"\x06locate\x18\x05 \x01(\bR\x06locate\x12\x1c\n" +
+	"\tneighbors\x18\x06 \x01(\bR\tneighbors\"?\n" +
 	"\x11ReadFilesResponse\x12*\n" +
-	"\x05files\x18\x01 \x03(\v2\x14.forebay.v1.FileDataR\x05files\"\xa0\x01\n" +
+	"\x05files\x18\x01 \x03(\v2\x14.forebay.v1.FileDataR\x05files\"\xaf\x02\n" +
 	"\bFileData\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04data\x18\x04 \x01(\fR\x04data\x12'\n" +
-	"\x05relay\x18\x05 \x01(\v2\x11.forebay.v1.RelayR\x05relay\"\xde\x01\n" +
+	"\x05relay\x18\x05 \x01(\v2\x11.forebay.v1.RelayR\x05relay\x12\x18\n" +
+	"\asegment\x18\x06 \x01(\tR\asegment\x12#\n" +
+	"\rrecord_offset\x18\a \x01(\x03R\frecordOffset\x12#\n" +
+	"\rneighbor_keys\x18\b \x03(\x06R\fneighborKeys\x12)\n" +
+	"\x10neighbor_offsets\x18\t \x03(\aR\x0fneighborOffsets\"\xde\x01\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
@@ -4053,16 +4082,15 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12*\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12%\n" +
 	"\x0ecompared_bytes\x18\x05 \x01(\x03R\rcomparedBytes\x12'\n" +
-	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\"\x94\x01\n" +
+	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\"r\n" +
 	"\x10OpenLocalRequest\x12+\n" +
 	"\x05reads\x18\x01 \x03(\v2\x15.forebay.v1.LocalReadR\x05reads\x121\n" +
-	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12 \n" +
-	"\vspeculative\x18\x03 \x01(\bR\vspeculative\"L\n" +
+	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"L\n" +
 	"\tLocalRead\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\"F\n" +
 	"\x11OpenLocalResponse\x121\n" +
-	"\aextents\x18\x01 \x03(\v2\x17.forebay.v1.LocalExtentR\aextents\"\xf8\x01\n" +
+	"\aextents\x18\x01 \x03(\v2\x17.forebay.v1.LocalExtentR\aextents\"\xbb\x01\n" +
 	"\vLocalExtent\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4070,9 +4098,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\vchunk_bytes\x18\x04 \x01(\x03R\n" +
 	"chunkBytes\x12\x1c\n" +
 	"\tchecksums\x18\x05 \x03(\aR\tchecksums\x12)\n" +
-	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\x12\x16\n" +
-	"\x06packed\x18\a \x01(\bR\x06packed\x12#\n" +
-	"\rrecord_offset\x18\b \x01(\x03R\frecordOffset\"a\n" +
+	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"a\n" +
 	"\x17ReportLocalReadsRequest\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x120\n" +
 	"\x05files\x18\x02 \x03(\v2\x1a.forebay.v1.LocalFileReadsR\x05files\"\xce\x01\n" +

@@ -1270,6 +1270,26 @@ func (m *ReadFilesRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.Neighbors {
+		i--
+		if m.Neighbors {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x30
+	}
+	if m.Locate {
+		i--
+		if m.Locate {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
 	if m.Reader != nil {
 		size, err := m.Reader.MarshalToSizedBufferVT(dAtA[:i])
 		if err != nil {
@@ -1384,6 +1404,36 @@ func (m *FileData) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if len(m.NeighborOffsets) > 0 {
+		for iNdEx := len(m.NeighborOffsets) - 1; iNdEx >= 0; iNdEx-- {
+			i -= 4
+			binary.LittleEndian.PutUint32(dAtA[i:], uint32(m.NeighborOffsets[iNdEx]))
+		}
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborOffsets)*4))
+		i--
+		dAtA[i] = 0x4a
+	}
+	if len(m.NeighborKeys) > 0 {
+		for iNdEx := len(m.NeighborKeys) - 1; iNdEx >= 0; iNdEx-- {
+			i -= 8
+			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.NeighborKeys[iNdEx]))
+		}
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.NeighborKeys)*8))
+		i--
+		dAtA[i] = 0x42
+	}
+	if m.RecordOffset != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RecordOffset))
+		i--
+		dAtA[i] = 0x38
+	}
+	if len(m.Segment) > 0 {
+		i -= len(m.Segment)
+		copy(dAtA[i:], m.Segment)
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Segment)))
+		i--
+		dAtA[i] = 0x32
 	}
 	if m.Relay != nil {
 		size, err := m.Relay.MarshalToSizedBufferVT(dAtA[:i])
@@ -2450,16 +2500,6 @@ func (m *OpenLocalRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Speculative {
-		i--
-		if m.Speculative {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x18
-	}
 	if m.ReadType != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ReadType))
 		i--
@@ -2602,21 +2642,6 @@ func (m *LocalExtent) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
-	}
-	if m.RecordOffset != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RecordOffset))
-		i--
-		dAtA[i] = 0x40
-	}
-	if m.Packed {
-		i--
-		if m.Packed {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x38
 	}
 	if len(m.DescriptorToken) > 0 {
 		i -= len(m.DescriptorToken)
@@ -3980,6 +4005,12 @@ func (m *ReadFilesRequest) SizeVT() (n int) {
 		l = m.Reader.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.Locate {
+		n += 2
+	}
+	if m.Neighbors {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -4023,6 +4054,19 @@ func (m *FileData) SizeVT() (n int) {
 	if m.Relay != nil {
 		l = m.Relay.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	l = len(m.Segment)
+	if l > 0 {
+		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.RecordOffset != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RecordOffset))
+	}
+	if len(m.NeighborKeys) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.NeighborKeys)*8)) + len(m.NeighborKeys)*8
+	}
+	if len(m.NeighborOffsets) > 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.NeighborOffsets)*4)) + len(m.NeighborOffsets)*4
 	}
 	n += len(m.unknownFields)
 	return n
@@ -4414,9 +4458,6 @@ func (m *OpenLocalRequest) SizeVT() (n int) {
 	if m.ReadType != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.ReadType))
 	}
-	if m.Speculative {
-		n += 2
-	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -4479,12 +4520,6 @@ func (m *LocalExtent) SizeVT() (n int) {
 	l = len(m.DescriptorToken)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
-	if m.Packed {
-		n += 2
-	}
-	if m.RecordOffset != 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(m.RecordOffset))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -7837,6 +7872,46 @@ func (m *ReadFilesRequest) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Locate", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Locate = bool(v != 0)
+		case 6:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Neighbors", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Neighbors = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -8118,6 +8193,164 @@ func (m *FileData) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
+		case 6:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Segment", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.Segment = string(dAtA[iNdEx:postIndex])
+			iNdEx = postIndex
+		case 7:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecordOffset", wireType)
+			}
+			m.RecordOffset = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RecordOffset |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 8:
+			if wireType == 1 {
+				var v uint64
+				if (iNdEx + 8) > l {
+					return io.ErrUnexpectedEOF
+				}
+				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+				iNdEx += 8
+				m.NeighborKeys = append(m.NeighborKeys, v)
+			} else if wireType == 2 {
+				var packedLen int
+				for shift := uint(0); ; shift += 7 {
+					if shift >= 64 {
+						return protohelpers.ErrIntOverflow
+					}
+					if iNdEx >= l {
+						return io.ErrUnexpectedEOF
+					}
+					b := dAtA[iNdEx]
+					iNdEx++
+					packedLen |= int(b&0x7F) << shift
+					if b < 0x80 {
+						break
+					}
+				}
+				if packedLen < 0 {
+					return protohelpers.ErrInvalidLength
+				}
+				postIndex := iNdEx + packedLen
+				if postIndex < 0 {
+					return protohelpers.ErrInvalidLength
+				}
+				if postIndex > l {
+					return io.ErrUnexpectedEOF
+				}
+				var elementCount int
+				elementCount = packedLen / 8
+				if elementCount != 0 && len(m.NeighborKeys) == 0 {
+					m.NeighborKeys = make([]uint64, 0, elementCount)
+				}
+				for iNdEx < postIndex {
+					var v uint64
+					if (iNdEx + 8) > l {
+						return io.ErrUnexpectedEOF
+					}
+					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
+					iNdEx += 8
+					m.NeighborKeys = append(m.NeighborKeys, v)
+				}
+			} else {
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborKeys", wireType)
+			}
+		case 9:
+			if wireType == 5 {
+				var v uint32
+				if (iNdEx + 4) > l {
+					return io.ErrUnexpectedEOF
+				}
+				v = uint32(binary.LittleEndian.Uint32(dAtA[iNdEx:]))
+				iNdEx += 4
+				m.NeighborOffsets = append(m.NeighborOffsets, v)
+			} else if wireType == 2 {
+				var packedLen int
+				for shift := uint(0); ; shift += 7 {
+					if shift >= 64 {
+						return protohelpers.ErrIntOverflow
+					}
+					if iNdEx >= l {
+						return io.ErrUnexpectedEOF
+					}
+					b := dAtA[iNdEx]
+					iNdEx++
+					packedLen |= int(b&0x7F) << shift
+					if b < 0x80 {
+						break
+					}
+				}
+				if packedLen < 0 {
+					return protohelpers.ErrInvalidLength
+				}
+				postIndex := iNdEx + packedLen
+				if postIndex < 0 {
+					return protohelpers.ErrInvalidLength
+				}
+				if postIndex > l {
+					return io.ErrUnexpectedEOF
+				}
+				var elementCount int
+				elementCount = packedLen / 4
+				if elementCount != 0 && len(m.NeighborOffsets) == 0 {
+					m.NeighborOffsets = make([]uint32, 0, elementCount)
+				}
+				for iNdEx < postIndex {
+					var v uint32
+					if (iNdEx + 4) > l {
+						return io.ErrUnexpectedEOF
+					}
+					v = uint32(binary.LittleEndian.Uint32(dAtA[iNdEx:]))
+					iNdEx += 4
+					m.NeighborOffsets = append(m.NeighborOffsets, v)
+				}
+			} else {
+				return fmt.Errorf("proto: wrong wireType = %d for field NeighborOffsets", wireType)
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -10567,26 +10800,6 @@ func (m *OpenLocalRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 3:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Speculative", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Speculative = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -11007,45 +11220,6 @@ func (m *LocalExtent) UnmarshalVT(dAtA []byte) error {
 				m.DescriptorToken = []byte{}
 			}
 			iNdEx = postIndex
-		case 7:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Packed", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Packed = bool(v != 0)
-		case 8:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field RecordOffset", wireType)
-			}
-			m.RecordOffset = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.RecordOffset |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

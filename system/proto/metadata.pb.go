@@ -423,19 +423,18 @@ type CallbackResponse struct {
 	LeaseNs int64 `protobuf:"varint,2,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
 	// The number to return in CallbackRequest.acknowledged, or 0 if nothing is invalidated.
 	Number uint64   `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
-	Paths  []string `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"` // paths whose cached statuses are invalid
+	Paths  []string `protobuf:"bytes,4,rep,name=paths,proto3" json:"paths,omitempty"` // paths whose cached status or absence is invalid
 	Trees  []string `protobuf:"bytes,5,rep,name=trees,proto3" json:"trees,omitempty"` // like paths, but including all descendants
 	Pong   uint64   `protobuf:"varint,6,opt,name=pong,proto3" json:"pong,omitempty"`
 	// Inodes whose lock state has changed. The client must give up its right to grant locks on them
 	// locally, if it has one, and may retry locks that it is waiting for.
-	Locks   []uint64 `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`
-	Channel uint64   `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"` // for OpenMany, the client stream that this response belongs to
-	End     *Error   `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`          // for OpenMany; the reason why the channel has ended
-	// The IDs of invalidated name filters. A name filter summarizes a directory's names, so that the
-	// client can answer lookups of missing names locally.
-	Filters       []uint64 `protobuf:"fixed64,10,rep,packed,name=filters,proto3" json:"filters,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Locks           []uint64 `protobuf:"varint,7,rep,packed,name=locks,proto3" json:"locks,omitempty"`
+	Channel         uint64   `protobuf:"varint,8,opt,name=channel,proto3" json:"channel,omitempty"`                                        // for OpenMany, the client stream that this response belongs to
+	End             *Error   `protobuf:"bytes,9,opt,name=end,proto3" json:"end,omitempty"`                                                 // for OpenMany; the reason why the channel has ended
+	Recalled        []string `protobuf:"bytes,11,rep,name=recalled,proto3" json:"recalled,omitempty"`                                      // directories whose cached entries are all invalid
+	RecalledAbsence []string `protobuf:"bytes,12,rep,name=recalled_absence,json=recalledAbsence,proto3" json:"recalled_absence,omitempty"` // directories that may have new entries from now on
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CallbackResponse) Reset() {
@@ -531,9 +530,16 @@ func (x *CallbackResponse) GetEnd() *Error {
 	return nil
 }
 
-func (x *CallbackResponse) GetFilters() []uint64 {
+func (x *CallbackResponse) GetRecalled() []string {
 	if x != nil {
-		return x.Filters
+		return x.Recalled
+	}
+	return nil
+}
+
+func (x *CallbackResponse) GetRecalledAbsence() []string {
+	if x != nil {
+		return x.RecalledAbsence
 	}
 	return nil
 }
@@ -767,7 +773,6 @@ func (x *ResultBatch) GetQueueDelayNs() int64 {
 type Operation struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"` // a mutation's number in its session, from 1; 0 for a read
-	NameHint *NameHint              `protobuf:"bytes,2,opt,name=name_hint,json=nameHint,proto3" json:"name_hint,omitempty"`
 	// Treat symbolic links in the operation's paths as files. Otherwise the master follows them; see
 	// docs/guide/symbolic-links.md.
 	NoFollow bool `protobuf:"varint,3,opt,name=no_follow,json=noFollow,proto3" json:"no_follow,omitempty"`
@@ -859,13 +864,6 @@ func (x *Operation) GetSequence() uint64 {
 		return x.Sequence
 	}
 	return 0
-}
-
-func (x *Operation) GetNameHint() *NameHint {
-	if x != nil {
-		return x.NameHint
-	}
-	return nil
 }
 
 func (x *Operation) GetNoFollow() bool {
@@ -1595,16 +1593,12 @@ type Result struct {
 	// The leader is new and some workers may not have registered yet, so the client should keep using
 	// the workers that it already knows.
 	WorkersPartial bool `protobuf:"varint,12,opt,name=workers_partial,json=workersPartial,proto3" json:"workers_partial,omitempty"`
-	// For GetStatus, how long the result may be cached, measured from the request; 0 forbids caching.
 	// For LockFile, how long the session keeps its locks without sending a request.
 	LeaseNs int64       `protobuf:"varint,13,opt,name=lease_ns,json=leaseNs,proto3" json:"lease_ns,omitempty"`
 	Locks   []*HeldLock `protobuf:"bytes,14,rep,name=locks,proto3" json:"locks,omitempty"`
 	// A mutation's position in the journal: the entry's index << 16, plus its offset in the entry. It
 	// is 0 if unknown.
 	Position uint64 `protobuf:"varint,15,opt,name=position,proto3" json:"position,omitempty"`
-	// With NOT_FOUND, a dfs.NameFilter of the names in the parent directory. For lease_ns, the client
-	// may use it to answer lookups of missing names locally.
-	Names []byte `protobuf:"bytes,16,opt,name=names,proto3" json:"names,omitempty"`
 	// The new times of the directories that a mutation changed.
 	DirectoryTimes []*DirectoryTime `protobuf:"bytes,17,rep,name=directory_times,json=directoryTimes,proto3" json:"directory_times,omitempty"`
 	// Under-store entries whose names are not valid in a path. It is set on a listing's first page.
@@ -1622,18 +1616,14 @@ type Result struct {
 	FilesListed  int64     `protobuf:"varint,26,opt,name=files_listed,json=filesListed,proto3" json:"files_listed,omitempty"` // for Load
 	// An encoded dfs.Properties. For CreateFile, it is for WriteHeader.properties, unless the writer
 	// has its own.
-	Properties       []byte `protobuf:"bytes,40,opt,name=properties,proto3" json:"properties,omitempty"`
-	AccessesAccepted int64  `protobuf:"varint,27,opt,name=accesses_accepted,json=accessesAccepted,proto3" json:"accesses_accepted,omitempty"` // for NoteAccess
-	LockDelegated    bool   `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
-	MoreRecords      bool   `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
-	NextQuotaInode   uint64 `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
-	// If fresh_ns is not 0, the status may be used only for that part of its lease, measured from the
-	// request. siblings_fresh_ns extends that time for all of the client's leased statuses in the
-	// same directory.
-	FreshNs         int64     `protobuf:"varint,31,opt,name=fresh_ns,json=freshNs,proto3" json:"fresh_ns,omitempty"`
-	SiblingsFreshNs int64     `protobuf:"varint,32,opt,name=siblings_fresh_ns,json=siblingsFreshNs,proto3" json:"siblings_fresh_ns,omitempty"`
-	Shares          []*Share  `protobuf:"bytes,33,rep,name=shares,proto3" json:"shares,omitempty"`
-	Resolved        *Resolved `protobuf:"bytes,50,opt,name=resolved,proto3" json:"resolved,omitempty"` // set if symbolic links were followed, even if the operation then failed
+	Properties       []byte      `protobuf:"bytes,40,opt,name=properties,proto3" json:"properties,omitempty"`
+	AccessesAccepted int64       `protobuf:"varint,27,opt,name=accesses_accepted,json=accessesAccepted,proto3" json:"accesses_accepted,omitempty"` // for NoteAccess
+	LockDelegated    bool        `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
+	MoreRecords      bool        `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
+	NextQuotaInode   uint64      `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
+	CacheLease       *CacheLease `protobuf:"bytes,53,opt,name=cache_lease,json=cacheLease,proto3" json:"cache_lease,omitempty"`                    // for a GetStatus or ListStatus with a stream_id, even with NOT_FOUND
+	Shares           []*Share    `protobuf:"bytes,33,rep,name=shares,proto3" json:"shares,omitempty"`
+	Resolved         *Resolved   `protobuf:"bytes,50,opt,name=resolved,proto3" json:"resolved,omitempty"` // set if symbolic links were followed, even if the operation then failed
 	// The path of a GetStatus, ListStatus, GetUsage or LocateBlocks is in this dataset snapshot. The
 	// master has not executed the operation. The client does, at resolved.path if that is set.
 	SnapshotGrant *SnapshotGrant     `protobuf:"bytes,51,opt,name=snapshot_grant,json=snapshotGrant,proto3" json:"snapshot_grant,omitempty"`
@@ -1777,13 +1767,6 @@ func (x *Result) GetPosition() uint64 {
 	return 0
 }
 
-func (x *Result) GetNames() []byte {
-	if x != nil {
-		return x.Names
-	}
-	return nil
-}
-
 func (x *Result) GetDirectoryTimes() []*DirectoryTime {
 	if x != nil {
 		return x.DirectoryTimes
@@ -1889,18 +1872,11 @@ func (x *Result) GetNextQuotaInode() uint64 {
 	return 0
 }
 
-func (x *Result) GetFreshNs() int64 {
+func (x *Result) GetCacheLease() *CacheLease {
 	if x != nil {
-		return x.FreshNs
+		return x.CacheLease
 	}
-	return 0
-}
-
-func (x *Result) GetSiblingsFreshNs() int64 {
-	if x != nil {
-		return x.SiblingsFreshNs
-	}
-	return 0
+	return nil
 }
 
 func (x *Result) GetShares() []*Share {
@@ -3719,15 +3695,9 @@ type GetStatus struct {
 	SyncOverride bool                   `protobuf:"varint,4,opt,name=sync_override,json=syncOverride,proto3" json:"sync_override,omitempty"`
 	StreamId     uint64                 `protobuf:"varint,5,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // if not 0, request a cache lease with invalidations on this stream
 	Access       bool                   `protobuf:"varint,6,opt,name=access,proto3" json:"access,omitempty"`                     // fill in access_time
-	// The request is a prefetch. The result is empty if it would need an under-store request, or if
-	// the leader's lease table is filling up.
-	Statahead bool `protobuf:"varint,7,opt,name=statahead,proto3" json:"statahead,omitempty"`
 	// The lease of the client's callback stream was valid when the client sent the request, so the
 	// master can skip confirming its leadership.
-	Leased bool `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`
-	// If not 0 and the path does not exist, also return a filter of the parent directory's names in
-	// Result.names. Later invalidations refer to the filter by this ID.
-	Filter uint64 `protobuf:"fixed64,9,opt,name=filter,proto3" json:"filter,omitempty"`
+	Leased bool   `protobuf:"varint,8,opt,name=leased,proto3" json:"leased,omitempty"`
 	Inode  uint64 `protobuf:"varint,10,opt,name=inode,proto3" json:"inode,omitempty"` // if not 0, look up this inode instead of path
 	// If the path is a complete file that the caller may read, return the Route of up to this many
 	// blocks from its start. A block that no worker can serve at present has no workers.
@@ -3822,25 +3792,11 @@ func (x *GetStatus) GetAccess() bool {
 	return false
 }
 
-func (x *GetStatus) GetStatahead() bool {
-	if x != nil {
-		return x.Statahead
-	}
-	return false
-}
-
 func (x *GetStatus) GetLeased() bool {
 	if x != nil {
 		return x.Leased
 	}
 	return false
-}
-
-func (x *GetStatus) GetFilter() uint64 {
-	if x != nil {
-		return x.Filter
-	}
-	return 0
 }
 
 func (x *GetStatus) GetInode() uint64 {
@@ -3899,31 +3855,40 @@ func (x *GetStatus) GetIfParent() uint64 {
 	return 0
 }
 
-// NameHint accompanies a create in a directory for which the client caches a filter of existing
-// names (see Result.names). The client has already added the new name to its copy of the filter.
-// The leader does the same, and so does not need to invalidate the filter.
-type NameHint struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Filter        uint64                 `protobuf:"fixed64,1,opt,name=filter,proto3" json:"filter,omitempty"`
-	Name          uint64                 `protobuf:"fixed64,2,opt,name=name,proto3" json:"name,omitempty"` // a dfs.NameHash
+// CacheLease says what a client may cache of a result. Its times are measured from the request, and
+// end when the metadata needs a sync with the under store. An invalidation ends them sooner.
+type CacheLease struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	StatusNs int64                  `protobuf:"varint,1,opt,name=status_ns,json=statusNs,proto3" json:"status_ns,omitempty"` // for Result.status, or with NOT_FOUND for the absence of the path
+	// For everything that the client caches about the entries of the listed directory, or of the one
+	// that has the path. It never covers a subdirectory, which has its own lease.
+	ListingNs int64 `protobuf:"varint,2,opt,name=listing_ns,json=listingNs,proto3" json:"listing_ns,omitempty"`
+	// The part of listing_ns after which another request makes the leader sync in the background.
+	RefreshNs int64 `protobuf:"varint,3,opt,name=refresh_ns,json=refreshNs,proto3" json:"refresh_ns,omitempty"`
+	// For GetStatus, a page of the directory would have been leased with the answer.
+	InPages bool `protobuf:"varint,4,opt,name=in_pages,json=inPages,proto3" json:"in_pages,omitempty"`
+	// For ListStatus, the lease covers that the page's range has no other names.
+	Absence bool `protobuf:"varint,5,opt,name=absence,proto3" json:"absence,omitempty"`
+	// For ListStatus, sorted names in that range which the lease does not cover.
+	Except        []string `protobuf:"bytes,6,rep,name=except,proto3" json:"except,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *NameHint) Reset() {
-	*x = NameHint{}
+func (x *CacheLease) Reset() {
+	*x = CacheLease{}
 	mi := &file_forebay_v1_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *NameHint) String() string {
+func (x *CacheLease) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*NameHint) ProtoMessage() {}
+func (*CacheLease) ProtoMessage() {}
 
-func (x *NameHint) ProtoReflect() protoreflect.Message {
+func (x *CacheLease) ProtoReflect() protoreflect.Message {
 	mi := &file_forebay_v1_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -3935,23 +3900,51 @@ func (x *NameHint) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use NameHint.ProtoReflect.Descriptor instead.
-func (*NameHint) Descriptor() ([]byte, []int) {
+// Deprecated: Use CacheLease.ProtoReflect.Descriptor instead.
+func (*CacheLease) Descriptor() ([]byte, []int) {
 	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{38}
 }
 
-func (x *NameHint) GetFilter() uint64 {
+func (x *CacheLease) GetStatusNs() int64 {
 	if x != nil {
-		return x.Filter
+		return x.StatusNs
 	}
 	return 0
 }
 
-func (x *NameHint) GetName() uint64 {
+func (x *CacheLease) GetListingNs() int64 {
 	if x != nil {
-		return x.Name
+		return x.ListingNs
 	}
 	return 0
+}
+
+func (x *CacheLease) GetRefreshNs() int64 {
+	if x != nil {
+		return x.RefreshNs
+	}
+	return 0
+}
+
+func (x *CacheLease) GetInPages() bool {
+	if x != nil {
+		return x.InPages
+	}
+	return false
+}
+
+func (x *CacheLease) GetAbsence() bool {
+	if x != nil {
+		return x.Absence
+	}
+	return false
+}
+
+func (x *CacheLease) GetExcept() []string {
+	if x != nil {
+		return x.Except
+	}
+	return nil
 }
 
 type ListStatus struct {
@@ -3967,9 +3960,10 @@ type ListStatus struct {
 	FirstPage bool `protobuf:"varint,8,opt,name=first_page,json=firstPage,proto3" json:"first_page,omitempty"`
 	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since
 	// then satisfies an interval of 0, so the leader can list the whole tree at once.
-	WalkNs         int64 `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
-	MaxAgeNs       int64 `protobuf:"varint,10,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"` // as in GetStatus
-	LinkedMaxAgeNs int64 `protobuf:"varint,11,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
+	WalkNs         int64  `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
+	MaxAgeNs       int64  `protobuf:"varint,10,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"` // as in GetStatus
+	LinkedMaxAgeNs int64  `protobuf:"varint,11,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
+	StreamId       uint64 `protobuf:"varint,12,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // as in GetStatus
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -4077,6 +4071,13 @@ func (x *ListStatus) GetMaxAgeNs() int64 {
 func (x *ListStatus) GetLinkedMaxAgeNs() int64 {
 	if x != nil {
 		return x.LinkedMaxAgeNs
+	}
+	return 0
+}
+
+func (x *ListStatus) GetStreamId() uint64 {
+	if x != nil {
+		return x.StreamId
 	}
 	return 0
 }
@@ -6485,7 +6486,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x04ping\x18\x02 \x01(\x04R\x04ping\x12\"\n" +
 	"\facknowledged\x18\x03 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\achannel\x18\x04 \x01(\x04R\achannel\x12\x14\n" +
-	"\x05close\x18\x05 \x01(\bR\x05close\"\x91\x02\n" +
+	"\x05close\x18\x05 \x01(\bR\x05close\"\xbe\x02\n" +
 	"\x10CallbackResponse\x12\x1b\n" +
 	"\tstream_id\x18\x01 \x01(\x04R\bstreamId\x12\x19\n" +
 	"\blease_ns\x18\x02 \x01(\x03R\aleaseNs\x12\x16\n" +
@@ -6495,9 +6496,9 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x04pong\x18\x06 \x01(\x04R\x04pong\x12\x14\n" +
 	"\x05locks\x18\a \x03(\x04R\x05locks\x12\x18\n" +
 	"\achannel\x18\b \x01(\x04R\achannel\x12#\n" +
-	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\x12\x18\n" +
-	"\afilters\x18\n" +
-	" \x03(\x06R\afilters\"\xba\x03\n" +
+	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\x12\x1a\n" +
+	"\brecalled\x18\v \x03(\tR\brecalled\x12)\n" +
+	"\x10recalled_absence\x18\f \x03(\tR\x0frecalledAbsence\"\xba\x03\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -6525,10 +6526,9 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xab\x16\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xf8\x15\n" +
 	"\tOperation\x12\x1a\n" +
-	"\bsequence\x18\x01 \x01(\x04R\bsequence\x121\n" +
-	"\tname_hint\x18\x02 \x01(\v2\x14.forebay.v1.NameHintR\bnameHint\x12\x1b\n" +
+	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x126\n" +
 	"\n" +
 	"get_status\x18\n" +
@@ -6589,7 +6589,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\fpin_snapshot\x18T \x01(\v2\x17.forebay.v1.PinSnapshotH\x00R\vpinSnapshot\x12?\n" +
 	"\rfree_snapshot\x18U \x01(\v2\x18.forebay.v1.FreeSnapshotH\x00R\ffreeSnapshot\x12<\n" +
 	"\flocate_files\x18V \x01(\v2\x17.forebay.v1.LocateFilesH\x00R\vlocateFilesB\x06\n" +
-	"\x04kind\"\xf0\v\n" +
+	"\x04kind\"\xcc\v\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -6607,8 +6607,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x0fworkers_partial\x18\f \x01(\bR\x0eworkersPartial\x12\x19\n" +
 	"\blease_ns\x18\r \x01(\x03R\aleaseNs\x12*\n" +
 	"\x05locks\x18\x0e \x03(\v2\x14.forebay.v1.HeldLockR\x05locks\x12\x1a\n" +
-	"\bposition\x18\x0f \x01(\x04R\bposition\x12\x14\n" +
-	"\x05names\x18\x10 \x01(\fR\x05names\x12B\n" +
+	"\bposition\x18\x0f \x01(\x04R\bposition\x12B\n" +
 	"\x0fdirectory_times\x18\x11 \x03(\v2\x19.forebay.v1.DirectoryTimeR\x0edirectoryTimes\x126\n" +
 	"\n" +
 	"unmappable\x18\x12 \x01(\v2\x16.forebay.v1.UnmappableR\n" +
@@ -6627,9 +6626,9 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x11accesses_accepted\x18\x1b \x01(\x03R\x10accessesAccepted\x12%\n" +
 	"\x0elock_delegated\x18\x1c \x01(\bR\rlockDelegated\x12!\n" +
 	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
-	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x12\x19\n" +
-	"\bfresh_ns\x18\x1f \x01(\x03R\afreshNs\x12*\n" +
-	"\x11siblings_fresh_ns\x18  \x01(\x03R\x0fsiblingsFreshNs\x12)\n" +
+	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x127\n" +
+	"\vcache_lease\x185 \x01(\v2\x16.forebay.v1.CacheLeaseR\n" +
+	"cacheLease\x12)\n" +
 	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\x120\n" +
 	"\bresolved\x182 \x01(\v2\x14.forebay.v1.ResolvedR\bresolved\x12@\n" +
 	"\x0esnapshot_grant\x183 \x01(\v2\x19.forebay.v1.SnapshotGrantR\rsnapshotGrant\x129\n" +
@@ -6771,17 +6770,15 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\f_max_percent\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\x88\x04\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xd2\x03\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
 	"\rsync_interval\x18\x03 \x01(\x03R\fsyncInterval\x12#\n" +
 	"\rsync_override\x18\x04 \x01(\bR\fsyncOverride\x12\x1b\n" +
 	"\tstream_id\x18\x05 \x01(\x04R\bstreamId\x12\x16\n" +
-	"\x06access\x18\x06 \x01(\bR\x06access\x12\x1c\n" +
-	"\tstatahead\x18\a \x01(\bR\tstatahead\x12\x16\n" +
-	"\x06leased\x18\b \x01(\bR\x06leased\x12\x16\n" +
-	"\x06filter\x18\t \x01(\x06R\x06filter\x12\x14\n" +
+	"\x06access\x18\x06 \x01(\bR\x06access\x12\x16\n" +
+	"\x06leased\x18\b \x01(\bR\x06leased\x12\x14\n" +
 	"\x05inode\x18\n" +
 	" \x01(\x04R\x05inode\x12\x14\n" +
 	"\x05route\x18\v \x01(\rR\x05route\x12#\n" +
@@ -6791,10 +6788,17 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"max_age_ns\x18\x0e \x01(\x03R\bmaxAgeNs\x12)\n" +
 	"\x11linked_max_age_ns\x18\x0f \x01(\x03R\x0elinkedMaxAgeNs\x12-\n" +
 	"\apurpose\x18\x10 \x01(\x0e2\x13.forebay.v1.PurposeR\apurpose\x12\x1b\n" +
-	"\tif_parent\x18\x11 \x01(\x04R\bifParent\"6\n" +
-	"\bNameHint\x12\x16\n" +
-	"\x06filter\x18\x01 \x01(\x06R\x06filter\x12\x12\n" +
-	"\x04name\x18\x02 \x01(\x06R\x04name\"\xd8\x02\n" +
+	"\tif_parent\x18\x11 \x01(\x04R\bifParent\"\xb4\x01\n" +
+	"\n" +
+	"CacheLease\x12\x1b\n" +
+	"\tstatus_ns\x18\x01 \x01(\x03R\bstatusNs\x12\x1d\n" +
+	"\n" +
+	"listing_ns\x18\x02 \x01(\x03R\tlistingNs\x12\x1d\n" +
+	"\n" +
+	"refresh_ns\x18\x03 \x01(\x03R\trefreshNs\x12\x19\n" +
+	"\bin_pages\x18\x04 \x01(\bR\ainPages\x12\x18\n" +
+	"\aabsence\x18\x05 \x01(\bR\aabsence\x12\x16\n" +
+	"\x06except\x18\x06 \x03(\tR\x06except\"\xf5\x02\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -6811,7 +6815,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"max_age_ns\x18\n" +
 	" \x01(\x03R\bmaxAgeNs\x12)\n" +
-	"\x11linked_max_age_ns\x18\v \x01(\x03R\x0elinkedMaxAgeNs\"N\n" +
+	"\x11linked_max_age_ns\x18\v \x01(\x03R\x0elinkedMaxAgeNs\x12\x1b\n" +
+	"\tstream_id\x18\f \x01(\x04R\bstreamId\"N\n" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +
@@ -7113,7 +7118,7 @@ var file_forebay_v1_metadata_proto_goTypes = []any{
 	(*SetShare)(nil),            // 38: forebay.v1.SetShare
 	(*DirectoryTime)(nil),       // 39: forebay.v1.DirectoryTime
 	(*GetStatus)(nil),           // 40: forebay.v1.GetStatus
-	(*NameHint)(nil),            // 41: forebay.v1.NameHint
+	(*CacheLease)(nil),          // 41: forebay.v1.CacheLease
 	(*ListStatus)(nil),          // 42: forebay.v1.ListStatus
 	(*NoteAccess)(nil),          // 43: forebay.v1.NoteAccess
 	(*LocateBlocks)(nil),        // 44: forebay.v1.LocateBlocks
@@ -7177,66 +7182,66 @@ var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	11,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
 	78,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
 	80,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	41,  // 9: forebay.v1.Operation.name_hint:type_name -> forebay.v1.NameHint
-	40,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	42,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	44,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	46,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	47,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	71,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	43,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	33,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	34,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	28,  // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	50,  // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	51,  // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	25,  // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	23,  // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	24,  // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	37,  // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	52,  // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	53,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	55,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	56,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	57,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	58,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	59,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	62,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	63,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	66,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	67,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	68,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	54,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	64,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	69,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	35,  // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	27,  // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	38,  // 43: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	60,  // 44: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	61,  // 45: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	29,  // 46: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	30,  // 47: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	31,  // 48: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	12,  // 49: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
-	13,  // 50: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
-	14,  // 51: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
-	15,  // 52: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
-	17,  // 53: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
-	18,  // 54: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
-	19,  // 55: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
-	78,  // 56: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	81,  // 57: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	81,  // 58: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	45,  // 59: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	82,  // 60: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	83,  // 61: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	72,  // 62: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	39,  // 63: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	84,  // 64: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	32,  // 65: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	78,  // 66: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	26,  // 67: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	21,  // 68: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	40,  // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	42,  // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	44,  // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	46,  // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	47,  // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	71,  // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	43,  // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	33,  // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	34,  // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	28,  // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	50,  // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	51,  // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	25,  // 21: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	23,  // 22: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	24,  // 23: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	37,  // 24: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	52,  // 25: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	53,  // 26: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	55,  // 27: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	56,  // 28: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	57,  // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	58,  // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	59,  // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	62,  // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	63,  // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	66,  // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	67,  // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	68,  // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	54,  // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	64,  // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	69,  // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	35,  // 40: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	27,  // 41: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	38,  // 42: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	60,  // 43: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	61,  // 44: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	29,  // 45: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	30,  // 46: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	31,  // 47: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	12,  // 48: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
+	13,  // 49: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
+	14,  // 50: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
+	15,  // 51: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
+	17,  // 52: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
+	18,  // 53: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
+	19,  // 54: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
+	78,  // 55: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	81,  // 56: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	81,  // 57: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	45,  // 58: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	82,  // 59: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	83,  // 60: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	72,  // 61: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	39,  // 62: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	84,  // 63: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	32,  // 64: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	78,  // 65: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	26,  // 66: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	21,  // 67: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	41,  // 68: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
 	36,  // 69: forebay.v1.Result.shares:type_name -> forebay.v1.Share
 	20,  // 70: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
 	85,  // 71: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant

@@ -266,14 +266,23 @@ func (m *CallbackResponse) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if len(m.Filters) > 0 {
-		for iNdEx := len(m.Filters) - 1; iNdEx >= 0; iNdEx-- {
-			i -= 8
-			binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Filters[iNdEx]))
+	if len(m.RecalledAbsence) > 0 {
+		for iNdEx := len(m.RecalledAbsence) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.RecalledAbsence[iNdEx])
+			copy(dAtA[i:], m.RecalledAbsence[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.RecalledAbsence[iNdEx])))
+			i--
+			dAtA[i] = 0x62
 		}
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Filters)*8))
-		i--
-		dAtA[i] = 0x52
+	}
+	if len(m.Recalled) > 0 {
+		for iNdEx := len(m.Recalled) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.Recalled[iNdEx])
+			copy(dAtA[i:], m.Recalled[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Recalled[iNdEx])))
+			i--
+			dAtA[i] = 0x5a
+		}
 	}
 	if m.End != nil {
 		size, err := m.End.MarshalToSizedBufferVT(dAtA[:i])
@@ -609,16 +618,6 @@ func (m *Operation) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i--
 		dAtA[i] = 0x18
-	}
-	if m.NameHint != nil {
-		size, err := m.NameHint.MarshalToSizedBufferVT(dAtA[:i])
-		if err != nil {
-			return 0, err
-		}
-		i -= size
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
-		i--
-		dAtA[i] = 0x12
 	}
 	if m.Sequence != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Sequence))
@@ -1876,6 +1875,18 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.CacheLease != nil {
+		size, err := m.CacheLease.MarshalToSizedBufferVT(dAtA[:i])
+		if err != nil {
+			return 0, err
+		}
+		i -= size
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(size))
+		i--
+		dAtA[i] = 0x3
+		i--
+		dAtA[i] = 0xaa
+	}
 	if len(m.Snapshots) > 0 {
 		for iNdEx := len(m.Snapshots) - 1; iNdEx >= 0; iNdEx-- {
 			size, err := m.Snapshots[iNdEx].MarshalToSizedBufferVT(dAtA[:i])
@@ -1936,20 +1947,6 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			i--
 			dAtA[i] = 0x8a
 		}
-	}
-	if m.SiblingsFreshNs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.SiblingsFreshNs))
-		i--
-		dAtA[i] = 0x2
-		i--
-		dAtA[i] = 0x80
-	}
-	if m.FreshNs != 0 {
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.FreshNs))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0xf8
 	}
 	if m.NextQuotaInode != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.NextQuotaInode))
@@ -2102,15 +2099,6 @@ func (m *Result) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 			i--
 			dAtA[i] = 0x8a
 		}
-	}
-	if len(m.Names) > 0 {
-		i -= len(m.Names)
-		copy(dAtA[i:], m.Names)
-		i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Names)))
-		i--
-		dAtA[i] = 0x1
-		i--
-		dAtA[i] = 0x82
 	}
 	if m.Position != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.Position))
@@ -3955,12 +3943,6 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x50
 	}
-	if m.Filter != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Filter))
-		i--
-		dAtA[i] = 0x49
-	}
 	if m.Leased {
 		i--
 		if m.Leased {
@@ -3970,16 +3952,6 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		}
 		i--
 		dAtA[i] = 0x40
-	}
-	if m.Statahead {
-		i--
-		if m.Statahead {
-			dAtA[i] = 1
-		} else {
-			dAtA[i] = 0
-		}
-		i--
-		dAtA[i] = 0x38
 	}
 	if m.Access {
 		i--
@@ -4031,7 +4003,7 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	return len(dAtA) - i, nil
 }
 
-func (m *NameHint) MarshalVT() (dAtA []byte, err error) {
+func (m *CacheLease) MarshalVT() (dAtA []byte, err error) {
 	if m == nil {
 		return nil, nil
 	}
@@ -4044,12 +4016,12 @@ func (m *NameHint) MarshalVT() (dAtA []byte, err error) {
 	return dAtA[:n], nil
 }
 
-func (m *NameHint) MarshalToVT(dAtA []byte) (int, error) {
+func (m *CacheLease) MarshalToVT(dAtA []byte) (int, error) {
 	size := m.SizeVT()
 	return m.MarshalToSizedBufferVT(dAtA[:size])
 }
 
-func (m *NameHint) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
+func (m *CacheLease) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m == nil {
 		return 0, nil
 	}
@@ -4061,17 +4033,49 @@ func (m *NameHint) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
-	if m.Name != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Name))
-		i--
-		dAtA[i] = 0x11
+	if len(m.Except) > 0 {
+		for iNdEx := len(m.Except) - 1; iNdEx >= 0; iNdEx-- {
+			i -= len(m.Except[iNdEx])
+			copy(dAtA[i:], m.Except[iNdEx])
+			i = protohelpers.EncodeVarint(dAtA, i, uint64(len(m.Except[iNdEx])))
+			i--
+			dAtA[i] = 0x32
+		}
 	}
-	if m.Filter != 0 {
-		i -= 8
-		binary.LittleEndian.PutUint64(dAtA[i:], uint64(m.Filter))
+	if m.Absence {
 		i--
-		dAtA[i] = 0x9
+		if m.Absence {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
+	if m.InPages {
+		i--
+		if m.InPages {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x20
+	}
+	if m.RefreshNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.RefreshNs))
+		i--
+		dAtA[i] = 0x18
+	}
+	if m.ListingNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ListingNs))
+		i--
+		dAtA[i] = 0x10
+	}
+	if m.StatusNs != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StatusNs))
+		i--
+		dAtA[i] = 0x8
 	}
 	return len(dAtA) - i, nil
 }
@@ -4105,6 +4109,11 @@ func (m *ListStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.StreamId != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.StreamId))
+		i--
+		dAtA[i] = 0x60
 	}
 	if m.LinkedMaxAgeNs != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.LinkedMaxAgeNs))
@@ -6484,8 +6493,17 @@ func (m *CallbackResponse) SizeVT() (n int) {
 		l = m.End.SizeVT()
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
-	if len(m.Filters) > 0 {
-		n += 1 + protohelpers.SizeOfVarint(uint64(len(m.Filters)*8)) + len(m.Filters)*8
+	if len(m.Recalled) > 0 {
+		for _, s := range m.Recalled {
+			l = len(s)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
+	}
+	if len(m.RecalledAbsence) > 0 {
+		for _, s := range m.RecalledAbsence {
+			l = len(s)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
 	}
 	n += len(m.unknownFields)
 	return n
@@ -6583,10 +6601,6 @@ func (m *Operation) SizeVT() (n int) {
 	_ = l
 	if m.Sequence != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Sequence))
-	}
-	if m.NameHint != nil {
-		l = m.NameHint.SizeVT()
-		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if m.NoFollow {
 		n += 2
@@ -7312,10 +7326,6 @@ func (m *Result) SizeVT() (n int) {
 	if m.Position != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Position))
 	}
-	l = len(m.Names)
-	if l > 0 {
-		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
-	}
 	if len(m.DirectoryTimes) > 0 {
 		for _, e := range m.DirectoryTimes {
 			l = e.SizeVT()
@@ -7376,12 +7386,6 @@ func (m *Result) SizeVT() (n int) {
 	if m.NextQuotaInode != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.NextQuotaInode))
 	}
-	if m.FreshNs != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.FreshNs))
-	}
-	if m.SiblingsFreshNs != 0 {
-		n += 2 + protohelpers.SizeOfVarint(uint64(m.SiblingsFreshNs))
-	}
 	if len(m.Shares) > 0 {
 		for _, e := range m.Shares {
 			l = e.SizeVT()
@@ -7405,6 +7409,10 @@ func (m *Result) SizeVT() (n int) {
 			l = e.SizeVT()
 			n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
+	}
+	if m.CacheLease != nil {
+		l = m.CacheLease.SizeVT()
+		n += 2 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -8061,14 +8069,8 @@ func (m *GetStatus) SizeVT() (n int) {
 	if m.Access {
 		n += 2
 	}
-	if m.Statahead {
-		n += 2
-	}
 	if m.Leased {
 		n += 2
-	}
-	if m.Filter != 0 {
-		n += 9
 	}
 	if m.Inode != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.Inode))
@@ -8098,17 +8100,32 @@ func (m *GetStatus) SizeVT() (n int) {
 	return n
 }
 
-func (m *NameHint) SizeVT() (n int) {
+func (m *CacheLease) SizeVT() (n int) {
 	if m == nil {
 		return 0
 	}
 	var l int
 	_ = l
-	if m.Filter != 0 {
-		n += 9
+	if m.StatusNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.StatusNs))
 	}
-	if m.Name != 0 {
-		n += 9
+	if m.ListingNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ListingNs))
+	}
+	if m.RefreshNs != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.RefreshNs))
+	}
+	if m.InPages {
+		n += 2
+	}
+	if m.Absence {
+		n += 2
+	}
+	if len(m.Except) > 0 {
+		for _, s := range m.Except {
+			l = len(s)
+			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+		}
 	}
 	n += len(m.unknownFields)
 	return n
@@ -8154,6 +8171,9 @@ func (m *ListStatus) SizeVT() (n int) {
 	}
 	if m.LinkedMaxAgeNs != 0 {
 		n += 1 + protohelpers.SizeOfVarint(uint64(m.LinkedMaxAgeNs))
+	}
+	if m.StreamId != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.StreamId))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9793,58 +9813,76 @@ func (m *CallbackResponse) UnmarshalVT(dAtA []byte) error {
 				return err
 			}
 			iNdEx = postIndex
-		case 10:
-			if wireType == 1 {
-				var v uint64
-				if (iNdEx + 8) > l {
-					return io.ErrUnexpectedEOF
-				}
-				v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-				iNdEx += 8
-				m.Filters = append(m.Filters, v)
-			} else if wireType == 2 {
-				var packedLen int
-				for shift := uint(0); ; shift += 7 {
-					if shift >= 64 {
-						return protohelpers.ErrIntOverflow
-					}
-					if iNdEx >= l {
-						return io.ErrUnexpectedEOF
-					}
-					b := dAtA[iNdEx]
-					iNdEx++
-					packedLen |= int(b&0x7F) << shift
-					if b < 0x80 {
-						break
-					}
-				}
-				if packedLen < 0 {
-					return protohelpers.ErrInvalidLength
-				}
-				postIndex := iNdEx + packedLen
-				if postIndex < 0 {
-					return protohelpers.ErrInvalidLength
-				}
-				if postIndex > l {
-					return io.ErrUnexpectedEOF
-				}
-				var elementCount int
-				elementCount = packedLen / 8
-				if elementCount != 0 && len(m.Filters) == 0 {
-					m.Filters = make([]uint64, 0, elementCount)
-				}
-				for iNdEx < postIndex {
-					var v uint64
-					if (iNdEx + 8) > l {
-						return io.ErrUnexpectedEOF
-					}
-					v = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-					iNdEx += 8
-					m.Filters = append(m.Filters, v)
-				}
-			} else {
-				return fmt.Errorf("proto: wrong wireType = %d for field Filters", wireType)
+		case 11:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Recalled", wireType)
 			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.Recalled = append(m.Recalled, string(dAtA[iNdEx:postIndex]))
+			iNdEx = postIndex
+		case 12:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RecalledAbsence", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.RecalledAbsence = append(m.RecalledAbsence, string(dAtA[iNdEx:postIndex]))
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -10461,42 +10499,6 @@ func (m *Operation) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 2:
-			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field NameHint", wireType)
-			}
-			var msglen int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				msglen |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			if msglen < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			postIndex := iNdEx + msglen
-			if postIndex < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			if postIndex > l {
-				return io.ErrUnexpectedEOF
-			}
-			if m.NameHint == nil {
-				m.NameHint = &NameHint{}
-			}
-			if err := m.NameHint.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
-				return err
-			}
-			iNdEx = postIndex
 		case 3:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field NoFollow", wireType)
@@ -12880,40 +12882,6 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 16:
-			if wireType != 2 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Names", wireType)
-			}
-			var byteLen int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				byteLen |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			if byteLen < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			postIndex := iNdEx + byteLen
-			if postIndex < 0 {
-				return protohelpers.ErrInvalidLength
-			}
-			if postIndex > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Names = append(m.Names[:0], dAtA[iNdEx:postIndex]...)
-			if m.Names == nil {
-				m.Names = []byte{}
-			}
-			iNdEx = postIndex
 		case 17:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field DirectoryTimes", wireType)
@@ -13304,44 +13272,6 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-		case 31:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field FreshNs", wireType)
-			}
-			m.FreshNs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.FreshNs |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-		case 32:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field SiblingsFreshNs", wireType)
-			}
-			m.SiblingsFreshNs = 0
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				m.SiblingsFreshNs |= int64(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
 		case 33:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Shares", wireType)
@@ -13513,6 +13443,42 @@ func (m *Result) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Snapshots = append(m.Snapshots, &DatasetSnapshot{})
 			if err := m.Snapshots[len(m.Snapshots)-1].UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
+				return err
+			}
+			iNdEx = postIndex
+		case 53:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field CacheLease", wireType)
+			}
+			var msglen int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				msglen |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			if msglen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + msglen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
+				return io.ErrUnexpectedEOF
+			}
+			if m.CacheLease == nil {
+				m.CacheLease = &CacheLease{}
+			}
+			if err := m.CacheLease.UnmarshalVT(dAtA[iNdEx:postIndex]); err != nil {
 				return err
 			}
 			iNdEx = postIndex
@@ -17659,26 +17625,6 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Access = bool(v != 0)
-		case 7:
-			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Statahead", wireType)
-			}
-			var v int
-			for shift := uint(0); ; shift += 7 {
-				if shift >= 64 {
-					return protohelpers.ErrIntOverflow
-				}
-				if iNdEx >= l {
-					return io.ErrUnexpectedEOF
-				}
-				b := dAtA[iNdEx]
-				iNdEx++
-				v |= int(b&0x7F) << shift
-				if b < 0x80 {
-					break
-				}
-			}
-			m.Statahead = bool(v != 0)
 		case 8:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Leased", wireType)
@@ -17699,16 +17645,6 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Leased = bool(v != 0)
-		case 9:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Filter", wireType)
-			}
-			m.Filter = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
-			}
-			m.Filter = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 10:
 			if wireType != 0 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Inode", wireType)
@@ -17885,7 +17821,7 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 	}
 	return nil
 }
-func (m *NameHint) UnmarshalVT(dAtA []byte) error {
+func (m *CacheLease) UnmarshalVT(dAtA []byte) error {
 	l := len(dAtA)
 	iNdEx := 0
 	for iNdEx < l {
@@ -17908,32 +17844,144 @@ func (m *NameHint) UnmarshalVT(dAtA []byte) error {
 		fieldNum := int32(wire >> 3)
 		wireType := int(wire & 0x7)
 		if wireType == 4 {
-			return fmt.Errorf("proto: NameHint: wiretype end group for non-group")
+			return fmt.Errorf("proto: CacheLease: wiretype end group for non-group")
 		}
 		if fieldNum <= 0 {
-			return fmt.Errorf("proto: NameHint: illegal tag %d (wire type %d)", fieldNum, wire)
+			return fmt.Errorf("proto: CacheLease: illegal tag %d (wire type %d)", fieldNum, wire)
 		}
 		switch fieldNum {
 		case 1:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Filter", wireType)
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StatusNs", wireType)
 			}
-			m.Filter = 0
-			if (iNdEx + 8) > l {
-				return io.ErrUnexpectedEOF
+			m.StatusNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.StatusNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
 			}
-			m.Filter = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
 		case 2:
-			if wireType != 1 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Name", wireType)
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ListingNs", wireType)
 			}
-			m.Name = 0
-			if (iNdEx + 8) > l {
+			m.ListingNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ListingNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 3:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field RefreshNs", wireType)
+			}
+			m.RefreshNs = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.RefreshNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 4:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field InPages", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.InPages = bool(v != 0)
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Absence", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.Absence = bool(v != 0)
+		case 6:
+			if wireType != 2 {
+				return fmt.Errorf("proto: wrong wireType = %d for field Except", wireType)
+			}
+			var stringLen uint64
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				stringLen |= uint64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			intStringLen := int(stringLen)
+			if intStringLen < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			postIndex := iNdEx + intStringLen
+			if postIndex < 0 {
+				return protohelpers.ErrInvalidLength
+			}
+			if postIndex > l {
 				return io.ErrUnexpectedEOF
 			}
-			m.Name = uint64(binary.LittleEndian.Uint64(dAtA[iNdEx:]))
-			iNdEx += 8
+			if !utf8.Valid(dAtA[iNdEx:postIndex]) {
+				return fmt.Errorf("proto: a string is not valid UTF-8")
+			}
+			m.Except = append(m.Except, string(dAtA[iNdEx:postIndex]))
+			iNdEx = postIndex
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -18226,6 +18274,25 @@ func (m *ListStatus) UnmarshalVT(dAtA []byte) error {
 				b := dAtA[iNdEx]
 				iNdEx++
 				m.LinkedMaxAgeNs |= int64(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+		case 12:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field StreamId", wireType)
+			}
+			m.StreamId = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.StreamId |= uint64(b&0x7F) << shift
 				if b < 0x80 {
 					break
 				}

@@ -92,7 +92,7 @@ func ForAnyMaster(op *pb.Operation) bool {
 		return !status.Locations && status.StreamId == 0 && status.Route == 0
 	}
 	list := op.GetListStatus()
-	return list != nil && !list.Locations
+	return list != nil && !list.Locations && list.StreamId == 0
 }
 
 // Coalescer packs the operations of concurrent callers into batches on one stream to one master. A

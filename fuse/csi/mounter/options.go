@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -30,7 +29,7 @@ var options = map[string]option{
 	"profile":              {flag: "--profile", valid: oneOf("general", "dataset")},
 	"passthrough":          {flag: "--passthrough", valid: oneOf("auto", "off")},
 	"passthrough-min-size": {flag: "--passthrough-min-size", valid: parses(config.ParseSize)},
-	"metadata-ttl":         {flag: "--metadata-ttl", valid: parses(time.ParseDuration)},
+	"metadata-size":        {flag: "--metadata-size", valid: parses(config.ParseSize)},
 	"staging-size":         {flag: "--staging-size", valid: parses(config.ParseSize)},
 	"read-type":            {variable: "FOREBAY_CLIENT_READTYPE", valid: parses(dfs.ParseReadType)},
 	"write-type":           {variable: "FOREBAY_CLIENT_WRITETYPE", valid: parses(dfs.ParseWriteType)},

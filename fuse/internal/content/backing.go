@@ -140,7 +140,6 @@ func (f *File) moveTo(n *inode.Node) {
 
 	if n.ID > f.node.ID {
 		f.node = n
-		f.pages.delivered = 0
 	}
 }
 

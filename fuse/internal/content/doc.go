@@ -8,7 +8,7 @@
 //	backing         the local file that the kernel reads instead of sending READ requests
 //
 // All handles of a node share one [File], and the kernel's page cache. So applications on one mount
-// see each other's writes at once.
+// see each other's writes at once. A node has a File only while it is open or in use (lifetime.go).
 //
 // # Invariants
 //

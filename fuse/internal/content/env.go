@@ -20,7 +20,6 @@ import (
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/flow"
 )
 
 // StatTimeout limits optional status lookups, so that a file stays usable while the masters or the
@@ -59,20 +58,18 @@ type Env struct {
 	OnSave func(info Info, save func())
 
 	versions         version.Source
-	rechecks         *flow.Limiter // see Handle.Confirm
-	pagesEvicted     atomic.Bool   // the last small file that was reopened was not in the page cache
+	pagesEvicted     atomic.Bool // the last small file that was reopened was not in the page cache
 	loggedLockLosses atomic.Int64
 
-	mu     sync.Mutex       // the last in the lock order
-	active map[*File]uint64 // the files that are open or have a backing file, with their node IDs
+	mu     sync.Mutex            // acquired after any File's, and before the inode table's
+	files  map[*inode.Node]*File // see lifetime.go
+	active map[*File]uint64      // the files that are open or have a backing file, with their node IDs
 }
 
 // NewEnv returns an Env without files.
 func NewEnv(cfg Config) *Env {
-	e := &Env{
-		Config: cfg, active: make(map[*File]uint64), rechecks: flow.NewLimiter(cfg.Host, recheckRate, recheckBurst),
-	}
-	e.versions.Client = cfg.Client
+	e := &Env{Config: cfg, files: make(map[*inode.Node]*File), active: make(map[*File]uint64)}
+	e.versions.Host, e.versions.Client = cfg.Host, cfg.Client
 
 	e.versions.Options = func(s *dfs.FileStatus) []client.ReadOption {
 		if cfg.BackingFiles == nil {
@@ -83,20 +80,15 @@ func NewEnv(cfg Config) *Env {
 	return e
 }
 
-// NewFile returns the File of a new node, for inode.Node.Private.
-func (e *Env) NewFile(n *inode.Node) any {
-	return &File{env: e, node: n, changing: host.NewMutex(e.Host)}
-}
-
-// Of returns a node's File.
-func Of(n *inode.Node) *File { return n.Private.(*File) }
-
 // Start starts background work, which runs until ctx ends.
 func (e *Env) Start(ctx context.Context) {
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
 	e.every(ctx, time.Second, "fuse followers", (*File).extendBacking)
-	e.every(ctx, time.Second, "fuse backing files", func(f *File) { f.ReleaseBackingIfDue(e.Host.Now()) })
+	e.every(ctx, time.Second, "fuse backing files", func(f *File) {
+		f.ReleaseBackingIfDue(e.Host.Now())
+		f.retireIfIdle(0)
+	})
 }
 
 // every calls fn for each active file once per interval.

@@ -20,18 +20,20 @@ import (
 // File is the content of one node.
 type File struct {
 	env      *Env
-	changing *host.Mutex
+	changing host.Mutex
 	mu       sync.Mutex
+
+	// Env.mu guards these fields.
+	users       int
+	hasTwoNodes bool
 
 	// mu alone guards these fields.
 	node   *inode.Node     // has the kernel's pages; see also backing.node
 	status *dfs.FileStatus // the version that the node shows, with the latest attributes
 	// unlocated is set if status was made by a flush, and so does not say where the bytes are.
-	unlocated      bool
-	handles        []*Handle
-	pages          pageCache
-	closedByReader bool
-	rereadNoted    time.Time // see noteReread
+	unlocated bool
+	handles   []*Handle
+	pages     pageCache
 
 	// Both mutexes guard these fields, and the version in status while the file is open.
 	open    *openFile // nil without handles
@@ -138,7 +140,7 @@ type OpenRequest struct {
 }
 
 // Open opens the file. It returns Stale if the kernel must open another node. The caller adds the
-// handle to the handle table or releases it.
+// handle to the handle table or releases it. f must be in use or open; see Env.Use.
 func (f *File) Open(r OpenRequest) (*Handle, error) {
 	h := &Handle{
 		file: f, writable: OpensForWriting(r.Flags), readable: r.Flags&syscall.O_ACCMODE != syscall.O_WRONLY,
@@ -155,17 +157,20 @@ func (f *File) Open(r OpenRequest) (*Handle, error) {
 		}
 	}
 
-	// Report the access here, because the kernel may serve the reads without contacting a worker.
-	fuseclient.For(f.env.Client).NoteAccess(r.Status)
+	// The kernel may serve the reads without contacting a worker. For a small file, the close
+	// tells.
+	if !h.readsOnly() || r.Status.Length > maxPreloadBytes {
+		fuseclient.For(f.env.Client).NoteAccess(r.Status)
+	}
 	f.dropOutdatedPages()
 	return h, nil
 }
 
-// rereadInterval limits how often the rereads of one file are reported.
-const rereadInterval = 10 * time.Second
+// rereadSeconds limits how often the rereads of one file are reported.
+const rereadSeconds = 10
 
-// noteReread is called before a handle is released. If the file has had a reader before, and this
-// one needed no data from the daemon, the kernel has served it without the workers' knowledge.
+// noteReread is called before a handle is released. If it has needed no data from the daemon, the
+// kernel has served it without the knowledge of the workers, who report accesses to the leader.
 func (f *File) noteReread(h *Handle) {
 	if !h.readsOnly() {
 		return
@@ -174,15 +179,18 @@ func (f *File) noteReread(h *Handle) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
-	reread := f.closedByReader && !h.served.Load() && !h.preloaded.Load()
-	f.closedByReader = true
-	if !reread || f.status == nil || f.unlocated {
+	const closedOnce = 1
+	c := fuseclient.For(f.env.Client)
+	noted := &f.node.ReadNoted
+	first := noted.CompareAndSwap(0, closedOnce)
+	if h.served.Load() || f.status == nil {
 		return
 	}
 
-	now := f.env.Host.Now()
-	if now.Sub(f.rereadNoted).Abs() >= rereadInterval && fuseclient.For(f.env.Client).NoteReread(f.status) {
-		f.rereadNoted = now
+	c.NoteAccess(f.status)
+	now := uint32(f.env.Host.Now().Unix())
+	if !first && !h.preloaded.Load() && !f.unlocated && now-noted.Load() >= rereadSeconds && c.NoteReread(f.status) {
+		noted.Store(now)
 	}
 }
 
@@ -239,7 +247,7 @@ func (f *File) startOpen(h *Handle, r OpenRequest) {
 			f.setStatusLocked(s)
 			f.pages.stale, f.pages.shrunk = false, false
 			f.pages.grown = true
-			f.pages.confirmed = time.Time{}
+			f.node.Set(inode.Read, false)
 			f.pages.marks, f.pages.dropFrom = f.pages.marks+1, 0
 		})
 	}
@@ -339,18 +347,3 @@ func (f *File) allHandles() []*Handle {
 
 // HasWriters reports whether the file is open for writing.
 func (f *File) HasWriters() bool { return f.hasHandle((*Handle).Writable) }
-
-// Evict releases the resources of n, a node of this file that the kernel has forgotten. It does not
-// block, because FORGET is handled by a goroutine that reads requests from the kernel.
-func (f *File) Evict(n *inode.Node) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	if f.backing != nil && f.backing.node == n {
-		f.backing.releaseAt = time.Time{}
-	}
-	if n.IsDir() {
-		f.status = nil
-		f.env.Recovery.Drop(&f.slot)
-	}
-}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/flush"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
@@ -85,7 +86,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 		s.ModTime = d.modTime
 		f.status, f.unlocated = s, true
 		o.base = f.openBaseLocked(o.locator, lineage)
-		f.pages.delivered, f.pages.confirmed = s.Length, f.env.Host.Now()
+		f.node.Set(inode.Read, true)
 	})
 
 	if s != nil {

@@ -140,4 +140,5 @@ func (h *Handle) Release() {
 	if locker := h.locker.Load(); locker != nil {
 		filelock.For(f.env.Client).UnlockAll(context.Background(), f.lockedInode(), locker)
 	}
+	f.retireIfIdle(0)
 }

@@ -60,7 +60,7 @@ func (f *File) lockedInode() dfs.InodeID { return f.env.Inodes.InodeOf(f.kernelN
 // siblings returns the Files of the other nodes that the kernel has for the same inode.
 func (f *File) siblings() (files []*File) {
 	for _, n := range f.env.Inodes.Siblings(f.kernelNode()) {
-		if other := Of(n); other != f && !slices.Contains(files, other) {
+		if other := f.env.Of(n); other != f && !slices.Contains(files, other) {
 			files = append(files, other)
 		}
 	}

@@ -3,7 +3,6 @@ package content
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/staging"
@@ -45,9 +44,6 @@ type pageCache struct {
 	// overwritten holds the earlier bytes of writes that the pages may lack, until those are
 	// dropped.
 	overwritten []overwrittenRange
-
-	confirmed time.Time // when an open last checked that the version is readable; see Handle.Confirm
-	delivered int64     // about how many bytes of the version the kernel has read or written
 }
 
 // markPagesOutdatedLocked records that the content has changed from offset on, and that the kernel

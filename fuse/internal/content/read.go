@@ -10,12 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/fuse/internal/flush"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/locate"
 	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/fuse/internal/version"
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 )
 
 const (
@@ -23,15 +22,7 @@ const (
 	// much for the first read in any case.
 	maxPreloadBytes = dfs.PageSizeBytes
 	preloadTimeout  = 10 * time.Second
-	// A mount rechecks recheckRate reopened files per second, after a burst of recheckBurst. Each
-	// can cost a request to the under store.
-	recheckRate  = 1
-	recheckBurst = 10
-	// reportDelay is the time within which workers report newly cached data to the leader.
-	reportDelay = 3 * time.Second
 )
-
-var buggifyNoPreload = host.NewBuggify("a mount opens a small file like a large one")
 
 // Read fills p from offset. The result is short only at the end of the file, because the kernel
 // takes any short read for the end and fills the page with zeros.
@@ -68,7 +59,6 @@ func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
 	content := f.open.content()
 	base := f.open.base
 	content.Copy.Retain()
-	f.pages.delivered += int64(len(p))
 	if d := f.open.draft; d != nil && d.tail == tailUnread && offset+int64(len(p)) > f.status.Length {
 		d.tail = tailRead
 	}
@@ -107,52 +97,43 @@ func (f *File) replaceBase(base *version.Reader) bool {
 // be fetched. At the first READ it would be too late to change to the new one, because the
 // application may already have the old length.
 //
-// A small file is read at once, which its first READ would have done. For a large one, the under
-// store is asked unless the file is cached whole. A file that was read before is usually in the
-// kernel's page cache, and is checked only now and then. A dataset snapshot has no newer version.
+// So a small file is read at once, which its first READ would have done, unless it is probably in
+// the kernel's page cache. Nothing else is checked, because an open must not cost a request to the
+// under store. A dataset snapshot has no newer version, and neither has a mount that never syncs.
 func (h *Handle) Confirm() bool {
 	f, env := h.file, h.file.env
 	f.mu.Lock()
 	o := f.open
 	s := f.status
-	pages := f.pages
+	shrunk := f.pages.shrunk
+	n := f.node
 	base, edited := o.base, o.draft != nil
 	f.mu.Unlock()
 
-	if h.readable && pages.shrunk { // The node has shrunk since this open chose it.
+	if h.readable && shrunk { // The node has shrunk since this open chose it.
 		return false
 	}
-	if h.writable || h.backingID != 0 || edited || s.Length == 0 || s.Snapshot != nil {
+	if h.writable || h.backingID != 0 || edited || s.Length == 0 || s.Snapshot != nil || s.NeverSynced {
 		return true
 	}
 
-	small := s.Length <= maxPreloadBytes && !buggifyNoPreload.Taken(env.Host)
-	reopened := !pages.confirmed.IsZero()
-	if small && (!reopened || env.pagesEvicted.Load()) {
-		h.preloaded.Store(reopened)
-		return f.preload(base) || f.canShowCurrent(o.locator)
-	}
-
-	partlyRead := pages.delivered < s.Length
-	h.expectsPages.Store(small && !partlyRead)
-	if reopened && !env.mayRecheck(pages.confirmed, partlyRead) {
+	if s.Length > maxPreloadBytes {
 		return true
 	}
 
-	env.SyncUnlessCached(s.Path)
-	return f.canShowCurrent(o.locator)
-}
-
-// preload reads a small version, and returns false if that is gone. A READ reports any other error,
-// if the application needs the data.
-func (f *File) preload(base *version.Reader) bool {
-	ctx, cancel := f.env.Host.WithTimeout(context.Background(), preloadTimeout)
-	defer cancel()
-
-	if dfs.IsKind(base.Preload(ctx), dfs.Stale) {
-		return false
+	reopened := n.Has(inode.Read)
+	if reopened && !env.pagesEvicted.Load() {
+		h.expectsPages.Store(true)
+		return true
 	}
-	f.update(func() { f.pages.confirmed = f.env.Host.Now() })
+
+	// A READ reports any other error, if the application needs the data.
+	h.preloaded.Store(reopened)
+	if dfs.IsKind(base.Preload(preloadTimeout), dfs.Stale) {
+		return f.canShowCurrent(o.locator)
+	}
+
+	n.Set(inode.Read, true)
 	return true
 }
 
@@ -171,17 +152,7 @@ func (f *File) canShowCurrent(locator *locate.File) bool {
 	}
 
 	f.catchUpIfIdle(current)
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	f.pages.confirmed = env.Host.Now()
-	return f.canShowLocked(current)
-}
-
-// mayRecheck reports whether a version that was confirmed at the given time may be confirmed again.
-func (e *Env) mayRecheck(confirmed time.Time, partlyRead bool) bool {
-	// The leader would not know yet that a file that was just read is cached.
-	return (partlyRead || e.Host.Now().Sub(confirmed) > reportDelay) && e.rechecks.Allow(1)
+	return f.canShow(current)
 }
 
 // notePagesMissed is called for each READ. It keeps track of whether small files are still in the
@@ -190,18 +161,6 @@ func (f *File) notePagesMissed(h *Handle) {
 	h.preloaded.Store(false)
 	if h.expectsPages.Swap(false) {
 		f.env.pagesEvicted.Store(true)
-	}
-}
-
-// SyncUnlessCached compares the file at path with the under store, unless the workers have all of
-// its bytes. It ignores errors.
-func (e *Env) SyncUnlessCached(path dfs.Path) {
-	ctx, cancel := e.quickly()
-	defer cancel()
-
-	s, err := e.Client.Stat(ctx, string(path), client.WithLocations(), client.WithSyncInterval(dfs.SyncNever))
-	if err == nil && s.Persist == dfs.Persisted && s.CachedBytes < s.Length {
-		_, _ = e.Client.Stat(ctx, string(path), client.WithSyncInterval(0))
 	}
 }
 

@@ -128,7 +128,7 @@ type restorer struct {
 // once requests are being served.
 func (e *Env) Restore(records *recovery.Records) (finish func(), err error) {
 	// The version of a closed file is not recorded, so its next open needs a new node.
-	e.Inodes.Each(func(n *inode.Node) { Of(n).pages.stale = !n.IsDir() && !n.InSnapshot() })
+	e.Inodes.Each(func(n *inode.Node) { n.Set(inode.Outdated, !n.IsDir() && !n.InSnapshot()) })
 
 	r := &restorer{env: e, dataLost: make(map[*File]bool), failed: make(map[*File]bool)}
 	e.Staging.Restore(records)
@@ -172,7 +172,9 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 		n = env.Inodes.Orphan(rec.node)
 	}
 
-	f := Of(n)
+	f := env.Use(n)
+	defer f.Done()
+
 	f.slot, f.status = slot, rec.status
 	if rec.status.IsDir() {
 		return
@@ -252,7 +254,7 @@ func (r *restorer) restoreBacking(f *File, rec *backingRecord) {
 		return
 	}
 
-	n.Private = f
+	r.env.files[n], f.hasTwoNodes = f, n != f.node
 	f.backing = &backing{
 		file: file, node: n, behind: rec.behind, length: rec.length, originalLength: rec.originalLength,
 	}
@@ -263,11 +265,11 @@ func (r *restorer) restoreHandle(nodeID uint64, c *recovery.Codec) handle.Handle
 	h := &Handle{}
 	h.Code(c)
 	n := r.env.Inodes.Get(nodeID)
-	if n == nil || Of(n).open == nil {
+	if n == nil || r.env.Of(n).open == nil {
 		return nil
 	}
 
-	f := Of(n)
+	f := r.env.Of(n)
 	h.file = f
 	h.wrote = h.writable && f.isDirty() // The record does not show which handles wrote.
 	f.handles = append(f.handles, h)

@@ -85,44 +85,53 @@ func (f *File) IsStale() bool {
 }
 
 // Bind ties the result of a lookup to a node. It returns n if that can show the version s, and
-// otherwise a new node, to which it transfers the caller's lookup count.
-func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus) *inode.Node {
-	for s.Type == dfs.TypeFile {
-		f := Of(n)
-		f.mu.Lock()
-		shows := f.canOpenLocked(s)
-		if shows && f.status == nil {
-			f.status = s
-		}
-
-		yields := f.backing != nil && f.backing.node == n && f.backing.writerWaits
-		inUse := f.open != nil
-		replaces := !shows && f.status != nil &&
-			(version.Relate(f.status, s) == version.Replaces || (inUse && f.pages.stale))
-		f.mu.Unlock()
-
-		if shows && !yields {
-			f.catchUpIfIdle(s)
-			break
-		}
-
-		// While the old file is open, programs such as tail -F and cmp must see that this is
-		// another.
-		variant := n.Variant
-		if replaces && (inUse || len(e.Inodes.Siblings(n)) > 0) {
-			variant = uint32(s.Version)
-		}
-
-		next, removed := e.Inodes.Supersede(n, inode.Successor{SharesPrivate: shows, Variant: variant})
-		for _, gone := range removed {
-			Of(gone).Evict(gone)
-		}
-		if Of(next) == f {
-			f.moveTo(next)
+// otherwise a new node, to which it transfers the caller's lookup count. It also returns the status
+// to report; see Overlay. compact is s in that form.
+func (e *Env) Bind(n *inode.Node, s *dfs.FileStatus, compact dfs.CompactStatus) (*inode.Node, *dfs.FileStatus) {
+	for s.Type == dfs.TypeFile && !e.bindClosed(n, s, compact) {
+		next, reported := e.bindFile(n, s)
+		if next == n {
+			return n, reported
 		}
 		n = next
 	}
-	return n
+	return n, s
+}
+
+// bindFile returns n and the status to report, if the File of n can show s. Otherwise it returns
+// the next node to try.
+func (e *Env) bindFile(n *inode.Node, s *dfs.FileStatus) (*inode.Node, *dfs.FileStatus) {
+	f := e.Use(n)
+	defer f.Done()
+
+	f.mu.Lock()
+	shows := f.canOpenLocked(s)
+	if shows && f.status == nil {
+		f.status = s
+	}
+
+	yields := f.backing != nil && f.backing.node == n && f.backing.writerWaits
+	inUse := f.open != nil
+	replaces := !shows && f.status != nil &&
+		(version.Relate(f.status, s) == version.Replaces || (inUse && f.pages.stale))
+	f.mu.Unlock()
+
+	if shows && !yields {
+		f.catchUpIfIdle(s)
+		return n, f.Overlay(s)
+	}
+
+	// While the old file is open, programs such as tail -F and cmp must see that this is another.
+	variant := n.Variant()
+	if replaces && (inUse || len(e.Inodes.Siblings(n)) > 0) {
+		variant = uint32(s.Version)
+	}
+
+	next := f.supersede(n, variant, shows)
+	if e.Of(next) == f {
+		f.moveTo(next)
+	}
+	return next, nil
 }
 
 // Follow is like Overlay, for a GETATTR request. It first lets the file catch up with s.
@@ -267,7 +276,6 @@ func (f *File) switchTo(s *dfs.FileStatus, base *version.Reader, next *draft, sh
 	o.base, o.draft = base, next
 	f.pages.grown = f.pages.grown || f.pages.stale || length > before.Length
 	f.pages.stale, f.pages.staleLength = stale, before.Length
-	f.pages.delivered = 0
 	f.markPagesOutdatedLocked(unchanged, before, old)
 	f.mu.Unlock()
 

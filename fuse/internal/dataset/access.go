@@ -44,7 +44,7 @@ func (fs *FS) refuses(caller fuse.Caller, s *dfs.FileStatus) bool {
 // OpenDir implements fuse.RawFileSystem. The kernel may have the listing from another user.
 func (fs *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if n := fs.Inodes.Get(in.NodeId); n != nil {
-		if s := n.Directory.Load(); s != nil && fs.Callers.HasLost(in.Caller, s, identity.Read) {
+		if s := fs.Inodes.Status(n).Status(); s != nil && fs.Callers.HasLost(in.Caller, s, identity.Read) {
 			return fuse.EACCES
 		}
 	}

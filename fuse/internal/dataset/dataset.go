@@ -2,17 +2,15 @@
 //
 // The kernel opens and closes files without sending requests, so a cached file costs the same as on
 // a local disk. Since the daemon cannot check for a newer version at open, each node represents one
-// version forever. A newer version gets a new node when the kernel's cached name expires, and open
+// version forever. A newer version gets a new node when the cache lease on its name ends, and open
 // files keep the version that they started with.
 package dataset
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
 	"sync"
-	"sync/atomic"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -26,31 +24,30 @@ import (
 )
 
 // FS is the file system of the dataset profile. It must be mounted read-only.
-type FS struct{ *metadata.FS }
+//
+// A file's node keeps the status of its version. It has the flag inode.Read once the kernel has
+// read data, and inode.Outdated once a read has found that the version no longer exists.
+type FS struct {
+	*metadata.FS
+
+	mu      sync.Mutex                   // also held to change the status of a file
+	readers map[*inode.Node]*client.File // shared by the reads of each large file
+}
 
 // New returns a dataset file system.
 func New(cfg metadata.Config) *FS {
-	fs := &FS{}
+	fs := &FS{readers: make(map[*inode.Node]*client.File)}
 	fs.FS = metadata.New(cfg, fs, metadata.Caching{KeepListings: true, ChecksEachUse: fs.checksEachUse})
 	return fs
 }
 
-// version is the file version that a node represents.
-type version struct {
-	status atomic.Pointer[dfs.FileStatus] // nil for a directory
-	served atomic.Bool                    // the kernel has read data of this version
-	gone   atomic.Bool                    // a read has found that the version no longer exists
-	listed atomic.Bool                    // the kernel learned of this file from a directory listing
-
-	mu     sync.Mutex   // held to change status
-	reader *client.File // shared by the reads of a large file
-	slot   recovery.Slot
+// fileStatus returns the status of the version that n represents, or nil for a directory.
+func (fs *FS) fileStatus(n *inode.Node) *dfs.FileStatus {
+	if n.IsDir() {
+		return nil
+	}
+	return fs.Inodes.Status(n).Status()
 }
-
-func versionOf(n *inode.Node) *version { return n.Private.(*version) }
-
-// NewPrivate implements metadata.Profile.
-func (fs *FS) NewPrivate(*inode.Node) any { return new(version) }
 
 // Visible reports whether lookups and listings show a file. It hides files whose first version is
 // still being written, because this profile receives no OPEN request that it could reject.
@@ -59,45 +56,46 @@ func (fs *FS) Visible(s *dfs.FileStatus) bool { return s.IsDir() || s.Completed 
 // Bind implements metadata.Profile. It ties a file's node to version s. If the node already
 // represents an older version, Bind detaches the node from its name and returns nil, so that the
 // repeated lookup creates a new node.
-func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus) {
+func (fs *FS) Bind(n *inode.Node, s *dfs.FileStatus, compact dfs.CompactStatus) (*inode.Node, *dfs.FileStatus) {
 	if s.IsDir() {
 		return n, s
 	}
 
-	s = fs.bindVersion(n, s)
+	s = fs.bindVersion(n, s, compact)
 	if s == nil {
 		fs.Inodes.MarkStale(n)
 		fs.Forget(n.ID, 1)
 		return nil, nil
 	}
 
-	if v := versionOf(n); listed {
-		v.listed.Store(true)
-	} else if v.served.Load() {
-		fuseclient.For(fs.Client).NoteAccess(s) // a lookup is the only sign that a cached file is being used again
+	// A lookup is the only sign that a cached file is being used again. A listing counts too,
+	// because it renews the kernel's timeouts, so that no lookup may follow.
+	if n.Has(inode.Read) {
+		fuseclient.For(fs.Client).NoteAccess(s)
 	}
 	return n, s
 }
 
 // bindVersion stores s as the node's status if it can, and returns the status to report. It returns
 // nil if the node already represents an older version than s.
-func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
-	v := versionOf(n)
-	v.mu.Lock()
-	defer v.mu.Unlock()
+func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus, compact dfs.CompactStatus) *dfs.FileStatus {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
 
-	switch old := v.status.Load(); {
-	case old == nil:
-	case old.Version < s.Version:
+	switch old := fs.Inodes.Status(n); {
+	case !old.HasStatus():
+	case old == compact:
+		return s
+	case old.Version().Version < s.Version:
 		return nil
-	case old.Version > s.Version || s.Unreadable:
+	case old.Version().Version > s.Version || s.Unreadable:
 		// Keep the stored status if s is an out-of-date response, or was fetched for a user who
 		// cannot read the file.
-		return old
+		return old.Status()
 	}
 
-	v.status.Store(s)
-	fs.Recovery.Save(&v.slot, recovery.KindContent, func(c *recovery.Codec) {
+	fs.Inodes.SetStatus(n, compact)
+	fs.Recovery.Save(&n.StatusSlot, recovery.KindContent, func(c *recovery.Codec) {
 		recovery.Int(c, &n.ID)
 		c.Status(&s)
 	})
@@ -106,7 +104,7 @@ func (fs *FS) bindVersion(n *inode.Node, s *dfs.FileStatus) *dfs.FileStatus {
 
 // Status implements metadata.Profile. Only directories need an RPC.
 func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
-	if s := versionOf(n).status.Load(); s != nil {
+	if s := fs.fileStatus(n); s != nil {
 		return s, !fs.Inodes.HasName(n), nil
 	}
 
@@ -115,7 +113,7 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 		return nil, true, err
 	}
 
-	s, err = fs.StatNode(context.Background(), fs.Callers.Client(caller), n, path, fs.Known(n))
+	s, err = fs.StatNode(context.Background(), fs.Callers.Client(caller), n, path, fs.Known(n).Status)
 	if n.ID != inode.RootID && (dfs.IsKind(err, dfs.NotFound) || (err == nil && s.ID != fs.Inodes.InodeOf(n))) {
 		return nil, true, metadata.ErrReplaced(path)
 	}
@@ -123,22 +121,20 @@ func (fs *FS) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unli
 }
 
 // Known implements metadata.Profile.
-func (fs *FS) Known(n *inode.Node) *dfs.FileStatus {
-	v := versionOf(n)
-	if v.gone.Load() || n.InSnapshot() { // The client resolves dataset snapshots without the masters.
-		return nil
+func (fs *FS) Known(n *inode.Node) dfs.CompactStatus {
+	if n.Has(inode.Outdated) || n.InSnapshot() { // The client resolves dataset snapshots without the masters.
+		return dfs.CompactStatus{}
 	}
-	return cmp.Or(v.status.Load(), n.Directory.Load())
+	return fs.Inodes.Status(n)
 }
 
 // Evict implements metadata.Profile. The kernel never forgets a node that it is reading.
 func (fs *FS) Evict(n *inode.Node) {
-	v := versionOf(n)
-	v.mu.Lock()
-	fs.Recovery.Drop(&v.slot)
-	reader := v.reader
-	v.reader = nil
-	v.mu.Unlock()
+	fs.mu.Lock()
+	fs.Recovery.Drop(&n.StatusSlot)
+	reader := fs.readers[n]
+	delete(fs.readers, n)
+	fs.mu.Unlock()
 
 	if reader != nil {
 		_ = reader.Close()
@@ -155,54 +151,61 @@ func (fs *FS) Flush(<-chan struct{}, *fuse.FlushIn) fuse.Status { return fuse.EN
 // cached name, so that the next open finds the current version.
 func (fs *FS) Read(_ <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	n := fs.Inodes.Get(in.NodeId)
-	if n == nil || versionOf(n).status.Load() == nil {
+	if n == nil {
 		return nil, fuse.EBADF
 	}
 
+	s := fs.fileStatus(n)
+	if s == nil {
+		return nil, fuse.EBADF
+	}
+
+	offset := int64(in.Offset)
+	buf = buf[:max(min(int64(len(buf)), s.Length-offset), 0)]
 	if n.InSnapshot() {
-		defer versionOf(n).served.Store(true)
-		return fs.ReadInSnapshot(n, buf, func() (int, error) { return fs.read(n, buf, int64(in.Offset)) })
+		return fs.ReadInSnapshot(n, buf, func() (int, error) { return fs.read(n, s, buf, offset) })
 	}
 
 	// The kernel can repeat a failed page fault many times, and each would ask the under store.
-	if versionOf(n).gone.Load() {
+	if n.Has(inode.Outdated) {
 		return nil, fuse.Status(syscall.ESTALE)
 	}
 
-	count, err := fs.read(n, buf, int64(in.Offset))
-	if dfs.IsKind(err, dfs.Stale) && fs.Inodes.HasName(n) {
+	count, err := fs.read(n, s, buf, offset)
+	if dfs.IsKind(err, dfs.Stale) {
+		fs.markOutdated(n)
+	}
+	if err != nil {
+		return nil, fs.Errno(err)
+	}
+
+	n.Set(inode.Read, true)
+	return fuse.ReadResultData(buf[:count]), fuse.OK
+}
+
+func (fs *FS) markOutdated(n *inode.Node) {
+	n.Set(inode.Outdated, true)
+	if fs.Inodes.HasName(n) {
 		fs.Inodes.MarkStale(n)
 		parent, name := fs.Inodes.LastName(n)
 		fs.Kernel.DropEntry(parent.ID, name) // safe here, because READ holds no directory lock
 	}
-
-	if err != nil {
-		versionOf(n).gone.CompareAndSwap(false, dfs.IsKind(err, dfs.Stale))
-		return nil, fs.Errno(err)
-	}
-	if v := versionOf(n); !v.served.Load() {
-		v.served.Store(true)
-	}
-	return fuse.ReadResultData(buf[:count]), fuse.OK
 }
 
-func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
+// read fills p, which ends within s, the version of n.
+func (fs *FS) read(n *inode.Node, s *dfs.FileStatus, p []byte, offset int64) (int, error) {
 	ctx := context.Background()
-	v := versionOf(n)
-	s := v.status.Load()
-	if offset == 0 && fuseclient.For(fs.Client).ReadSmallFile(ctx, s, p, func() []*dfs.FileStatus {
-		return fs.upcoming(n)
-	}) {
-		return int(s.Length), nil
+	if len(p) == 0 || fuseclient.For(fs.Client).ReadSmallFile(ctx, s, p, offset) {
+		return len(p), nil
 	}
 
-	v.mu.Lock()
-	reader := v.reader
-	v.mu.Unlock()
+	fs.mu.Lock()
+	reader := fs.readers[n]
+	fs.mu.Unlock()
 
 	if reader == nil {
 		var err error
-		reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion())
+		reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion(), fuseclient.AfterSmallMiss())
 		if err != nil {
 			return 0, err
 		}
@@ -212,7 +215,7 @@ func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 			// have millions of them.
 			defer reader.Close()
 		} else {
-			reader = v.share(reader)
+			reader = fs.share(n, reader)
 		}
 	}
 
@@ -223,36 +226,18 @@ func (fs *FS) read(n *inode.Node, p []byte, offset int64) (int, error) {
 	return count, err
 }
 
-// share stores reader for use by later reads, and returns it. If a concurrent read has already
+// share stores reader for use by later reads of n, and returns it. If a concurrent read has already
 // stored a reader, share closes the argument and returns the stored one.
-func (v *version) share(reader *client.File) *client.File {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if v.reader != nil {
+func (fs *FS) share(n *inode.Node, reader *client.File) *client.File {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+
+	if stored := fs.readers[n]; stored != nil {
 		_ = reader.Close()
-	} else {
-		v.reader = reader
+		return stored
 	}
-	return v.reader
-}
-
-// upcoming returns the files that followed n in its directory listing. They are likely to be read
-// next, so the client locates them on the local worker in the same RPC as n. If n has never been
-// read, the result has only files that have never been read. If n was read before, it has only
-// files that were read before.
-func (fs *FS) upcoming(n *inode.Node) (files []*dfs.FileStatus) {
-	own := versionOf(n)
-	if !own.listed.Load() {
-		return nil
-	}
-
-	for _, next := range fs.Inodes.Following(n, 2*fuseclient.MaxLocalFiles) {
-		v := versionOf(next)
-		if s := v.status.Load(); s != nil && v.served.Load() == own.served.Load() {
-			files = append(files, s)
-		}
-	}
-	return files
+	fs.readers[n] = reader
+	return reader
 }
 
 // Restore rebuilds the state of a crashed daemon. It restores the version of every node, because
@@ -265,8 +250,8 @@ func (fs *FS) Restore(records *recovery.Records) (finish func(), err error) {
 		recovery.Int(c, &id)
 		c.Status(&s)
 		if n := fs.Inodes.Get(id); n != nil {
-			versionOf(n).slot = slot
-			versionOf(n).status.Store(s)
+			n.StatusSlot = slot
+			fs.Inodes.UpdateStatus(n, s)
 		} else {
 			fs.Recovery.Drop(&slot)
 		}

@@ -26,8 +26,11 @@ func (fs *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) 
 		return fuse.ENOENT
 	}
 
-	s, unlinked, err := fs.nodes.status(in.Caller, n, content.Of(n).Follow)
-	if own := content.Of(n).LastStatus(); dfs.IsKind(err, dfs.Stale) && own != nil && fs.JustLookedUp(n) {
+	f := fs.Files.Use(n)
+	defer f.Done()
+
+	s, unlinked, err := fs.nodes.status(in.Caller, n, f.Follow)
+	if own := f.LastStatus(); dfs.IsKind(err, dfs.Stale) && own != nil && fs.JustLookedUp(n) {
 		s, err = own, nil // The kernel has used its retry.
 	}
 	if err != nil {
@@ -47,6 +50,7 @@ func (fs *FS) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) 
 		return fuse.EROFS
 	}
 
+	defer fs.Files.Use(n).Done()
 	if err := fs.checkAccessChange(in, n); err != nil {
 		return fs.Errno(err)
 	}
@@ -80,7 +84,7 @@ func (fs *FS) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) 
 
 	if t, ok := in.GetMTime(); ok {
 		t = dfs.ClampTime(t)
-		if !content.Of(n).DeferModTime(t) {
+		if !fs.Files.Of(n).DeferModTime(t) {
 			a.ModTime = &t
 		}
 	}
@@ -102,11 +106,11 @@ func (fs *FS) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) 
 
 // truncate implements truncate(2).
 func (fs *FS) truncate(caller fuse.Caller, n *inode.Node, size int64) error {
-	if n.IsDir() || n.ID == inode.RootID {
+	if n.IsDir() {
 		return syscall.EISDIR
 	}
 
-	f := content.Of(n)
+	f := fs.Files.Of(n)
 	r := content.OpenRequest{Node: n}
 	var err error
 	if f.HasWriters() { // The truncation may be part of an open with O_TRUNC, which has chosen the node.
@@ -145,7 +149,9 @@ func (fs *FS) setAttributes(caller fuse.Caller, n *inode.Node, a client.Attribut
 
 	err := fs.setInCluster(caller, n, a)
 	if err == nil {
-		content.Of(n).SetAttributes(a)
+		f := fs.Files.Use(n)
+		f.SetAttributes(a)
+		f.Done()
 	}
 	return err
 }
@@ -186,7 +192,7 @@ func withoutSetID(mode uint32) uint32 {
 // CAP_HANDLE_KILLPRIV_V2 the kernel leaves this to the file system, which saves a request per
 // write.
 func (fs *FS) killPriv(caller fuse.Caller, n *inode.Node) error {
-	s := content.Of(n).LastStatus()
+	s := fs.Files.Of(n).LastStatus()
 	if s == nil || withoutSetID(s.Mode) == s.Mode {
 		return nil
 	}

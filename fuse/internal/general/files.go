@@ -51,6 +51,8 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	}
 
 	n := fs.Inodes.Get(out.NodeId)
+	defer fs.Files.Use(n).Done()
+
 	var h *content.Handle
 	err = syscall.ESTALE
 	if fs.Inodes.InodeOf(n) == s.ID {
@@ -64,7 +66,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		h.CreatedEmpty(s)
 	}
 
-	fs.FillAttr(n, content.Of(n).LastStatus(), &out.Attr)
+	fs.FillAttr(n, fs.Files.Of(n).LastStatus(), &out.Attr)
 	return fuse.OK
 }
 
@@ -82,7 +84,9 @@ func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut)
 	}
 
 	n := fs.Inodes.AddTemporary()
-	f := content.Of(n)
+	f := fs.Files.Use(n)
+	defer f.Done()
+
 	h, err := f.Open(content.OpenRequest{Node: n, Flags: syscall.O_RDWR, Status: &dfs.FileStatus{
 		ID: fs.Inodes.InodeOf(n), Type: dfs.TypeFile, BlockSize: dfs.DefaultBlockSizeBytes, Completed: true,
 		Mode: in.Mode & 0o7777, Owner: fs.Callers.User(in.Uid), Group: fs.Callers.Group(in.Gid),
@@ -174,7 +178,7 @@ func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 
 	h.EndAnyAppend()
 	flush := h.Flush
-	if s := content.Of(h.Node()).LastStatus(); s.Length == 0 && !fs.readOnly && s.Snapshot == nil {
+	if s := fs.Files.Of(h.Node()).LastStatus(); s.Length == 0 && !fs.readOnly && s.Snapshot == nil {
 		// sync(1) opens files read-only, so the caller's permission counts too.
 		if h.Writable() || fs.Callers.MayOpen(in.Caller, s, syscall.O_WRONLY) {
 			flush = h.FlushEmpty

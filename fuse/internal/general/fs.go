@@ -96,36 +96,36 @@ type nodes struct {
 	ttl   time.Duration
 }
 
-func (p *nodes) NewPrivate(n *inode.Node) any { return p.files.NewFile(n) }
 func (p *nodes) Visible(*dfs.FileStatus) bool { return true }
-func (p *nodes) Evict(n *inode.Node)          { content.Of(n).Evict(n) }
+func (p *nodes) Evict(n *inode.Node)          { p.files.Evict(n) }
 
 // Known implements metadata.Profile. A lookup must be current, for close-to-open consistency.
-func (p *nodes) Known(*inode.Node) *dfs.FileStatus { return nil }
+func (p *nodes) Known(*inode.Node) dfs.CompactStatus { return dfs.CompactStatus{} }
 
 // Bind implements metadata.Profile. It returns a new node if n cannot show the version s.
-func (p *nodes) Bind(n *inode.Node, s *dfs.FileStatus, _ bool) (*inode.Node, *dfs.FileStatus) {
-	n = p.files.Bind(n, s)
-	return n, content.Of(n).Overlay(s)
+func (p *nodes) Bind(n *inode.Node, s *dfs.FileStatus, compact dfs.CompactStatus) (*inode.Node, *dfs.FileStatus) {
+	return p.files.Bind(n, s, compact)
 }
 
 // Status is like freshStatus, but a recently opened file with unflushed changes needs no RPC. An
 // open file keeps its last status while the masters are down, because the kernel asks for it before
 // a read.
 func (p *nodes) Status(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
-	return p.status(caller, n, content.Of(n).Overlay)
+	f := p.files.Use(n)
+	defer f.Done()
+	return p.status(caller, n, f.Overlay)
 }
 
 // status is like Status, and passes the cluster's status through overlay.
 func (p *nodes) status(
 	caller fuse.Caller, n *inode.Node, overlay func(*dfs.FileStatus) *dfs.FileStatus,
 ) (s *dfs.FileStatus, unlinked bool, err error) {
-	if s, age := content.Of(n).DirtyStatus(); s != nil && age < p.ttl {
+	if s, age := p.files.Of(n).DirtyStatus(); s != nil && age < p.ttl {
 		_, err := p.files.Inodes.Path(n)
 		return s, err != nil, nil
 	}
 
-	known := content.Of(n).OpenStatus()
+	known := p.files.Of(n).OpenStatus()
 	s, unlinked, err = p.clusterStatusOr(caller, n, known)
 	if err == nil && !unlinked && s != known {
 		s = overlay(s)
@@ -135,9 +135,12 @@ func (p *nodes) status(
 
 // freshStatus is like clusterStatus, but includes unflushed changes.
 func (p *nodes) freshStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
+	f := p.files.Use(n)
+	defer f.Done()
+
 	s, unlinked, err = p.clusterStatus(caller, n)
 	if err == nil && !unlinked {
-		s = content.Of(n).Overlay(s)
+		s = f.Overlay(s)
 	}
 	return s, unlinked, err
 }
@@ -154,7 +157,7 @@ func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileSta
 func (p *nodes) clusterStatusOr(
 	caller fuse.Caller, n *inode.Node, known *dfs.FileStatus,
 ) (s *dfs.FileStatus, unlinked bool, err error) {
-	f := content.Of(n)
+	f := p.files.Of(n)
 	inodes := p.files.Inodes
 	path, err := inodes.Path(n)
 	if err != nil {
@@ -175,7 +178,7 @@ func (p *nodes) clusterStatusOr(
 		known = nil
 	}
 
-	s, err = p.base.StatNode(ctx, p.base.Callers.Client(caller), n, path, known)
+	s, err = p.base.StatNode(ctx, p.base.Callers.Client(caller), n, path, func() *dfs.FileStatus { return known })
 	if known != nil && s == known {
 		return known, false, nil
 	}

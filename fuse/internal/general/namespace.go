@@ -6,7 +6,6 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
-	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
@@ -60,7 +59,7 @@ func (fs *FS) replyCreated(
 	}
 	if s != nil {
 		e := inode.Entry{Dentry: inode.Dentry{Parent: header.NodeId, Name: name}, Generation: generation}
-		if n, _ := fs.Enter(e, s, out); n != nil {
+		if n, _ := fs.Enter(fs.Callers.Client(header.Caller), e, s, out); n != nil {
 			return fuse.OK
 		}
 	}
@@ -163,7 +162,7 @@ func (fs *FS) publish(header *fuse.InHeader, n *inode.Node, at inode.Dentry) err
 		return err
 	}
 
-	f := content.Of(n)
+	f := fs.Files.Of(n)
 	if err := publishOnce(fs.Callers.Client(header.Caller), header, f, path); err != nil {
 		return err
 	}
@@ -271,7 +270,9 @@ func (p *nodes) prepareUnlink(caller fuse.Caller, at inode.Dentry) error {
 		return nil
 	}
 
-	f := content.Of(n)
+	f := p.files.Use(n)
+	defer f.Done()
+
 	if !n.IsDir() {
 		return f.Detach()
 	}

@@ -24,6 +24,7 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 		return fuse.ENOENT
 	}
 	defer fs.releaseLeaked(&in.InHeader)
+	defer fs.Files.Use(n).Done()
 
 	if n.InSnapshot() && content.OpensForWriting(in.Flags) {
 		return fuse.EROFS
@@ -67,7 +68,8 @@ func (fs *FS) refuse(caller fuse.Caller, n *inode.Node, err error) fuse.Status {
 // it there, a write would otherwise fail only at close, whose error a shell ignores.
 func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
 	path, err := fs.Inodes.Path(n)
-	if err != nil || content.Of(n).HasWriters() {
+	f := fs.Files.Of(n)
+	if s := f.BaseStatus(); err != nil || f.HasWriters() || (s != nil && s.NeverSynced) {
 		return
 	}
 
@@ -80,7 +82,7 @@ func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
 // openRequest decides which version an open of n gets. It returns Stale if the kernel must repeat
 // its lookup or its permission check.
 func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (content.OpenRequest, error) {
-	f := content.Of(n)
+	f := fs.Files.Of(n)
 	r := content.OpenRequest{Node: n, Flags: flags, NoLookup: fs.refused.isRetry(caller.Pid, n, fs.Host.Now())}
 	at, _ := fs.Inodes.DentryOf(n.ID)
 	// A backing file could cost a writer its only retry.
@@ -99,10 +101,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	case gone && ownIsCurrent && own != nil && !content.OpensForWriting(flags):
 		s = own
 	case gone:
-		path, err := fs.Inodes.Path(n)
-		if !dfs.IsKind(err, dfs.NotFound) { // This mount has not removed the file itself.
-			fs.syncReplacement(n, at)
-		}
+		path, _ := fs.Inodes.Path(n)
 
 		// Detach the node from its name. If the open came through /proc/self/fd, the kernel retries
 		// with this node, and the retry succeeds.
@@ -110,7 +109,6 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 		return r, metadata.ErrReplaced(path)
 	case !unlinked && !f.CanOpen(s) && !ownIsCurrent && !r.NoLookup:
 		f.FlushIfDirty() // The new node must show this mount's writes.
-		fs.syncReplacement(n, at)
 		return r, metadata.ErrReplaced(s.Path)
 	}
 
@@ -142,7 +140,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 // For such a file, clusterStatus hides a refusal. While the masters are down, it waits or fails as
 // the open of any other file does.
 func (fs *FS) checkReachable(caller fuse.Caller, n *inode.Node, reads bool) error {
-	if dirty, _ := content.Of(n).DirtyStatus(); dirty == nil || !fs.AllowOther {
+	if dirty, _ := fs.Files.Of(n).DirtyStatus(); dirty == nil || !fs.AllowOther {
 		return nil
 	}
 
@@ -170,7 +168,7 @@ func (fs *FS) checkReachable(caller fuse.Caller, n *inode.Node, reads bool) erro
 // Otherwise the kernel has used a cached name, which may by now belong to a newer file. Only the
 // retry after a refusal tells the two apart.
 func (fs *FS) reopensRemoved(caller fuse.Caller, r content.OpenRequest) bool {
-	if content.Of(r.Node).OpenStatus() == nil {
+	if fs.Files.Of(r.Node).OpenStatus() == nil {
 		return false
 	}
 
@@ -180,21 +178,13 @@ func (fs *FS) reopensRemoved(caller fuse.Caller, r content.OpenRequest) bool {
 	return r.NoLookup || (caller.Pid == 0 && dfs.IsKind(err, dfs.NotFound))
 }
 
-// syncReplacement makes sure that the kernel's retry finds a version that can be read. The version
-// that has replaced n's may itself have been replaced in the under store.
-func (fs *FS) syncReplacement(n *inode.Node, at inode.Dentry) {
-	if path, err := fs.Inodes.ChildPath(at.Parent, at.Name); err == nil && n.ID != inode.RootID {
-		fs.Files.SyncUnlessCached(path)
-	}
-}
-
 // open opens a node and registers the handle.
 func (fs *FS) open(header *fuse.InHeader, r content.OpenRequest, out *fuse.OpenOut) (*content.Handle, error) {
 	if s := r.Status; !s.Completed && s.Version == 0 {
 		return nil, syscall.EBUSY // another client is writing the first version
 	}
 
-	h, err := content.Of(r.Node).Open(r)
+	h, err := fs.Files.Of(r.Node).Open(r)
 	if err != nil {
 		return nil, err
 	}

@@ -104,13 +104,13 @@ func permits(s *dfs.FileStatus, id dfs.Identity, want uint32) bool {
 var permissionsSeed = maphash.MakeSeed()
 
 // HashPermissions hashes everything that decides whether a file may be opened. It never returns 0.
-func HashPermissions(s *dfs.FileStatus) uint64 {
+func HashPermissions(s *dfs.FileStatus) uint32 {
 	type permissions struct {
 		mode              uint32
 		owner, group, acl string
 	}
 	p := permissions{s.Mode, s.Owner, s.Group, string(s.Xattr[dfs.ACLXattr])}
-	return maphash.Comparable(permissionsSeed, p) | 1
+	return uint32(maphash.Comparable(permissionsSeed, p)) | 1
 }
 
 // OnlyClearsSetID reports whether a leaves the owner, group and mode of s unchanged except for

@@ -12,23 +12,23 @@ type record struct {
 	*Node
 	at         Dentry // zero for the root
 	replacedBy uint64 // the ID of Node.replacement, or 0
+	flags      Flag
+	variant    uint32
+	snapshot   uint64
+	times      *localTimes
 }
+
+// savedFlags are the flags in a record.
+const savedFlags = isDir | inSnapshot | unlinked | stale
 
 func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.ID)
 	recovery.Int(c, &r.inode)
-	recovery.Int(c, &r.Variant)
 	recovery.Int(c, &r.lookups)
+	recovery.Int(c, &r.flags)
+	recovery.Int(c, &r.variant)
+	recovery.Int(c, &r.snapshot)
 	recovery.Int(c, &r.replacedBy)
-	c.Flags(&r.unlinked, &r.stale)
-	c.AtomicFlag(&r.dir)
-
-	snapshotID := r.Snapshot()
-	recovery.Int(c, &snapshotID)
-	if c.Decoding() {
-		r.snapshot.Store(snapshotID)
-	}
-
 	recovery.Int(c, &r.at.Parent)
 	c.Text(&r.at.Name)
 
@@ -40,12 +40,16 @@ func (r *record) code(c *recovery.Codec) {
 
 // recordLocked returns n's recovery record.
 func (t *Table) recordLocked(n *Node) record {
-	r := record{Node: n}
+	rare := n.Rare()
+	r := record{
+		Node: n, flags: Flag(n.flags.Load()) & savedFlags, variant: rare.variant, snapshot: rare.snapshot.Load(),
+		times: rare.times,
+	}
 	if n.parent != nil {
 		r.at = n.dentry()
 	}
-	if n.replacement != nil {
-		r.replacedBy = n.replacement.ID
+	if rare.replacement != nil {
+		r.replacedBy = rare.replacement.ID
 	}
 	return r
 }
@@ -69,7 +73,7 @@ func (t *Table) unlock() {
 	defer t.state.Commit()
 
 	for _, n := range t.modified {
-		if t.nodes[n.ID] != n {
+		if t.nodes.get(n.ID) != n {
 			t.state.Delete(&n.slot)
 			continue
 		}
@@ -85,7 +89,14 @@ func (t *Table) Restore(records *recovery.Records) {
 	records.Each(recovery.KindNode, func(slot recovery.Slot, c *recovery.Codec) {
 		r := record{Node: &Node{slot: slot}}
 		r.code(c)
-		t.nodes[r.ID] = t.initNode(r.Node)
+		r.Node.Set(r.flags&savedFlags, true)
+		if r.variant != 0 || r.snapshot != 0 || r.times != nil {
+			rare := r.EditRare()
+			rare.variant, rare.times = r.variant, r.times
+			rare.snapshot.Store(r.snapshot)
+		}
+
+		t.nodes.put(r.Node)
 		all = append(all, r)
 	})
 
@@ -101,26 +112,27 @@ func (t *Table) Restore(records *recovery.Records) {
 // stale.
 func (t *Table) restoreName(r record) {
 	n := r.Node
-	n.link = link{t.nodes[r.at.Parent], r.at.Name}
+	n.link = link{t.nodes.get(r.at.Parent), r.at.Name}
 	if n.parent == nil {
-		n.link = link{parent: t.nodes[RootID]}
-		n.unlinked, n.stale = true, n.stale || !n.unlinked
+		n.link = link{parent: t.nodes.get(RootID)}
+		n.Set(stale, n.Has(stale) || !n.Has(unlinked))
+		n.Set(unlinked, true)
 	}
 
-	if next := t.nodes[r.replacedBy]; next != nil {
-		n.replacement = next
-		next.replaced = append(next.replaced, n)
-	}
-
-	if !n.unlinked && n.replacement == nil {
-		t.dentries[n.dentry()] = n
+	if next := t.nodes.get(r.replacedBy); next != nil {
+		n.EditRare().replacement = next
+		next.EditRare().replaced = append(next.Rare().replaced, n)
+	} else if !n.Has(unlinked) {
+		n.parent.EditRare().children.put(n)
 	}
 }
 
 // Orphan returns a stale node that is not in the table. It stands in for a node that was being
 // forgotten at the time of a crash.
 func (t *Table) Orphan(id uint64) *Node {
-	return t.initNode(&Node{ID: id, link: link{parent: t.Get(RootID)}, unlinked: true, stale: true})
+	n := &Node{ID: id, link: link{parent: t.Get(RootID)}}
+	n.Set(unlinked|stale, true)
+	return n
 }
 
 // CheckIndexes returns an error if the table's indexes disagree with its nodes. It is for tests.
@@ -128,29 +140,25 @@ func (t *Table) CheckIndexes() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	links := 0
-	for id, n := range t.nodes {
+	for n := range t.nodes.all() {
+		id := n.ID
 		switch {
-		case n.ID != id:
-			return fmt.Errorf("node %d is indexed as %d", n.ID, id)
+		case t.nodes.get(id) != n:
+			return fmt.Errorf("node %d cannot be found", id)
 		case n.parent == nil && id != RootID:
 			return fmt.Errorf("node %d has no parent", id)
 		case n.parent == nil:
-			continue
 		case n.lookups == 0:
 			return fmt.Errorf("node %d has no lookups", id)
-		case n.unlinked, n.replacement != nil:
-			continue
+		case n.isIndexed() == (n.Has(unlinked) || n.Rare().replacement != nil):
+			return fmt.Errorf("node %d is indexed wrongly at %v", id, n.dentry())
 		}
 
-		links++
-		if t.dentries[n.dentry()] != n {
-			return fmt.Errorf("node %d is not indexed at %v", id, n.dentry())
+		for child := range n.Rare().children.all() {
+			if t.nodes.get(child.ID) != child || child.parent != n {
+				return fmt.Errorf("node %d has the wrong child %q", id, child.name)
+			}
 		}
-	}
-
-	if links != len(t.dentries) {
-		return fmt.Errorf("the nodes have %d links, but %d are indexed", links, len(t.dentries))
 	}
 	return nil
 }
@@ -160,8 +168,8 @@ func (t *Table) CheckRecords() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	for _, n := range t.nodes {
-		if n.ID == RootID && n.times == nil && !n.InSnapshot() { // An unmodified root has no record.
+	for n := range t.nodes.all() {
+		if n.ID == RootID && n.Rare().times == nil && !n.InSnapshot() { // An unmodified root has no record.
 			continue
 		}
 		if r := t.recordLocked(n); !t.state.Matches(n.slot, r.code) {

@@ -12,7 +12,7 @@ import (
 // neither other files nor other renames.
 func TestHungRenameDelaysOnlyItsTree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) { // It fails the test on a deadlock.
-		table := NewTable(&host.Real{}, "/", nil, nil)
+		table := NewTable(&host.Real{}, "/", nil)
 		dir := enter(table, RootID, "dir", 2, table.Generation(), false)
 		inside := enter(table, dir.ID, "f", 3, table.Generation(), false)
 		outside := enter(table, RootID, "f", 4, table.Generation(), false)

@@ -13,8 +13,8 @@ package inode
 
 import (
 	"slices"
+	"strings"
 	"sync"
-	"sync/atomic"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
@@ -28,125 +28,37 @@ const RootID = 1
 // exist in the cluster until they are linked. They end below snapshot.FirstDerivedID.
 const firstTemporary = 1 << 61
 
-// Node is a file or directory that the kernel references.
-type Node struct {
-	ID      uint64 // never reused
-	Private any    // per-node state owned by the mount's profile (general or dataset); set once
-
-	// Variant, if not 0, gives the node another inode number than older nodes of its file. It is
-	// set once.
-	Variant uint32
-
-	// NameCached is set once the kernel has been allowed to cache a name of the node. Until then,
-	// LookedUp is the time of its last lookup, in Unix nanoseconds.
-	NameCached atomic.Bool
-	LookedUp   atomic.Int64
-	// Leased is set once the kernel may have been allowed to cache the node's metadata for the
-	// duration of a cache lease.
-	Leased atomic.Bool
-	// Permissions is a hash of the permissions last sent to the kernel, or 0.
-	Permissions atomic.Uint64
-	// Directory is the last status of a directory, for use while the masters are down.
-	Directory atomic.Pointer[dfs.FileStatus]
-	// Revalidated is when a master was last asked about DIR/.snapshot. ContentLost is when a read
-	// in a dataset snapshot last found the file's object gone. Both are in Unix nanoseconds.
-	Revalidated, ContentLost atomic.Int64
-
-	dir             atomic.Bool
-	leadsToSnapshot atomic.Bool
-	snapshot        atomic.Uint64
-
-	// The table's mutex guards the remaining fields.
-
-	link    // the name used to build the node's path, or its last name if unlinked; zero for the root
-	inode   dfs.InodeID
-	lookups uint64 // the kernel's reference count
-
-	unlinked bool // the node's name has been removed
-	stale    bool // unlinked by another client, so writers must get an error
-
-	linkedAt        uint64 // the table's generation when the node got its name
-	childUnlinkedAt uint64 // the table's generation when an entry was last removed from this directory
-
-	// replacement is the node that now represents the file, if this one does not. While this node
-	// is in the table, it holds one lookup count on its replacement, and is in that node's
-	// replaced.
-	replacement *Node
-	replaced    []*Node
-
-	times *localTimes
-	slot  recovery.Slot
-}
-
-// IsDir reports whether the node is a directory.
-func (n *Node) IsDir() bool { return n.dir.Load() }
-
-// current returns the node that now represents n's file. The table's mutex is held.
-func (n *Node) current() *Node {
-	for n.replacement != nil && n.replacement.replacement != nil {
-		n.replacement = n.replacement.replacement
-	}
-	if n.replacement != nil {
-		return n.replacement
-	}
-	return n
-}
-
-// link is the name of a node.
-type link struct {
-	parent *Node
-	name   string
-}
-
-func (l link) dentry() Dentry { return Dentry{l.parent.ID, l.name} }
-
-// Dentry is a name in a directory. Name holds the kernel's raw bytes; see Escape.
-type Dentry struct {
-	Parent uint64
-	Name   string
-}
-
-// Table holds the nodes that the kernel references. The kernel bounds its size by sending FORGET
-// under memory pressure. It is safe for concurrent use.
+// Table holds the nodes that the kernel references. They stay until it sends FORGET; see Excess.
+// It is safe for concurrent use.
 type Table struct {
-	host       host.Host
-	root       dfs.Path
-	newPrivate func(*Node) any
-	state      *recovery.State
+	host  host.Host
+	root  dfs.Path
+	state *recovery.State
 
 	// A method that modifies a node calls markLocked and releases mu with unlock.
 	mu         sync.Mutex
-	nodes      map[uint64]*Node // by ID: the root, and every node that the kernel references
-	dentries   map[Dentry]*Node // the nodes that are neither unlinked nor replaced
-	renames    []*pendingRename // at most one for each request in progress
+	nodes      index[uint64, byID] // the root, and every node that the kernel references
+	renames    []*pendingRename    // at most one for each request in progress
 	lastID     uint64
 	generation uint64 // incremented whenever a name is added or removed
+	pathEpoch  uint64 // incremented whenever a directory loses its name
 	modified   []*Node
 }
 
-// NewTable returns a table whose root node is the given directory. newPrivate supplies each node's
-// Private field. Both state and newPrivate may be nil.
-func NewTable(h host.Host, root dfs.Path, state *recovery.State, newPrivate func(*Node) any) *Table {
-	t := &Table{
-		host: h, root: root, state: state, newPrivate: newPrivate, lastID: RootID + state.Sequence(),
-		nodes: make(map[uint64]*Node), dentries: make(map[Dentry]*Node),
-	}
-	t.nodes[RootID] = t.initNode(&Node{ID: RootID, inode: dfs.RootID})
+// NewTable returns a table whose root node is the given directory. state may be nil.
+func NewTable(h host.Host, root dfs.Path, state *recovery.State) *Table {
+	t := &Table{host: h, root: root, state: state, lastID: RootID + state.Sequence(), pathEpoch: 1}
+	top := &Node{ID: RootID, inode: dfs.RootID}
+	top.Set(isDir, true)
+	t.nodes.put(top)
 	return t
-}
-
-func (t *Table) initNode(n *Node) *Node {
-	if t.newPrivate != nil {
-		n.Private = t.newPrivate(n)
-	}
-	return n
 }
 
 // addLocked assigns n the next ID and adds it.
 func (t *Table) addLocked(n *Node) *Node {
 	t.lastID++
 	n.ID = t.lastID
-	t.nodes[n.ID] = t.initNode(n)
+	t.nodes.put(n)
 	t.markLocked(n)
 	return n
 }
@@ -155,36 +67,98 @@ func (t *Table) addLocked(n *Node) *Node {
 func (t *Table) Get(id uint64) *Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.nodes[id]
+	return t.nodes.get(id)
 }
 
 // At returns the node with the given name, or nil.
 func (t *Table) At(at Dentry) *Node {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.dentries[at]
+	return t.atLocked(at)
+}
+
+func (t *Table) atLocked(at Dentry) *Node {
+	if parent := t.nodes.get(at.Parent); parent != nil {
+		return parent.Rare().children.get(at.Name)
+	}
+	return nil
 }
 
 // Each calls fn for every node, with the table locked.
 func (t *Table) Each(fn func(*Node)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, n := range t.nodes {
+	for n := range t.nodes.all() {
 		fn(n)
 	}
 }
 
-// Following returns the linked files among the next count node IDs after n. IDs are assigned in
-// order, so after a listing these are the next entries of the directory.
-func (t *Table) Following(n *Node, count int) (files []*Node) {
+// Walk calls fn for the nodes at path and up to depth levels below it, with the table locked. path
+// may be above the root. It includes the nodes that those have replaced.
+func (t *Table) Walk(path dfs.Path, depth int, fn func(*Node, Dentry)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for id := n.ID + 1; id <= min(n.ID+uint64(count), t.lastID); id++ {
-		if next := t.nodes[id]; next != nil && !next.unlinked && !next.IsDir() {
-			files = append(files, next)
+
+	n := t.nodes.get(RootID)
+	switch {
+	case path == t.root:
+	case t.root.Contains(path):
+		for name := range strings.SplitSeq(t.root.Relative(path), "/") {
+			if n != nil {
+				n = n.Rare().children.get(Unescape(name))
+			}
+		}
+	case !path.Contains(t.root) || depth == 0:
+		return
+	default:
+		depth--
+	}
+
+	if n != nil {
+		n.walk(depth, fn)
+	}
+}
+
+func (n *Node) walk(depth int, fn func(*Node, Dentry)) {
+	var at Dentry
+	if n.parent != nil {
+		at = n.dentry()
+	}
+
+	fn(n, at)
+	for _, old := range n.Rare().replaced {
+		fn(old, at)
+	}
+
+	if depth > 0 {
+		for child := range n.Rare().children.all() {
+			child.walk(depth-1, fn)
 		}
 	}
-	return files
+}
+
+// Len returns the number of nodes.
+func (t *Table) Len() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.nodes.count
+}
+
+// Excess returns the nodes that the kernel should forget, so that at most limit remain. They are
+// chosen at random, because LRU performs worst for repeated scans. Some may be in use.
+func (t *Table) Excess(limit int) (nodes []*Node) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	for n := range t.nodes.shuffled(t.host.Rand().Uint64(), t.host.Rand().Uint64()) {
+		if t.nodes.count-len(nodes) <= limit {
+			break
+		}
+		if n.parent != nil && n.Rare().children.count == 0 {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
 }
 
 // Path returns n's path in the cluster. It returns NotFound if this mount removed or replaced n or
@@ -192,24 +166,32 @@ func (t *Table) Following(n *Node, count int) (files []*Node) {
 func (t *Table) Path(n *Node) (dfs.Path, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	return t.pathLocked(n.current())
+}
 
-	n = n.current()
-	var names []string
-	for ; n.parent != nil; n = n.parent {
-		if n.stale {
-			return "", dfs.Errorf(dfs.Stale, "resolve", n.name, "another client has removed, renamed or replaced it")
-		}
-		if n.unlinked {
-			return "", dfs.Errorf(dfs.NotFound, "resolve", n.name, "it was removed")
-		}
-		names = append(names, n.name)
+func (t *Table) pathLocked(n *Node) (dfs.Path, error) {
+	switch {
+	case n.parent == nil:
+		return t.root, nil
+	case n.Has(stale):
+		return "", dfs.Errorf(dfs.Stale, "resolve", n.name, "another client has removed, renamed or replaced it")
+	case n.Has(unlinked):
+		return "", dfs.Errorf(dfs.NotFound, "resolve", n.name, "it was removed")
+	case n.Rare().pathEpoch == t.pathEpoch:
+		return n.Rare().path, nil
 	}
 
-	p := t.root
-	for _, name := range slices.Backward(names) {
-		p = p.Join(Escape(name))
+	dir, err := t.pathLocked(n.parent)
+	if err != nil {
+		return "", err
 	}
-	return p, nil
+
+	path := dir.Join(Escape(n.name))
+	if n.IsDir() {
+		n.EditRare().path = path
+		n.EditRare().pathEpoch = t.pathEpoch
+	}
+	return path, nil
 }
 
 // ChildPath validates a name and returns its path in the cluster.
@@ -235,7 +217,7 @@ func (t *Table) ChildPath(dir uint64, name string) (dfs.Path, error) {
 func (t *Table) HasName(n *Node) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return !n.current().unlinked
+	return !n.current().Has(unlinked)
 }
 
 // LastName returns the directory and name that n's file has, or had last. The root has neither.
@@ -251,7 +233,7 @@ func (t *Table) LastName(n *Node) (parent *Node, name string) {
 func (t *Table) DentryOf(id uint64) (Dentry, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n := t.nodes[id]
+	n := t.nodes.get(id)
 	if n == nil || n.parent == nil {
 		return Dentry{}, n != nil
 	}
@@ -297,9 +279,10 @@ func (t *Table) Enter(e Entry) *Node {
 	t.mu.Lock()
 	defer t.unlock()
 
-	parent, n := t.nodes[e.Parent], t.dentries[e.Dentry]
+	parent := t.nodes.get(e.Parent)
+	n := t.atLocked(e.Dentry)
 	if parent == nil || (n != nil && n.inode != e.Inode && n.linkedAt > e.Generation) ||
-		(n == nil && e.Listed && parent.childUnlinkedAt > e.Generation) {
+		(n == nil && e.Listed && parent.Rare().childUnlinkedAt > e.Generation) {
 		return nil
 	}
 	if n != nil && n.inode != e.Inode {
@@ -313,7 +296,7 @@ func (t *Table) Enter(e Entry) *Node {
 	}
 
 	if e.Dir {
-		n.dir.Store(true)
+		n.Set(isDir, true)
 	}
 	if e.Snapshot != 0 {
 		n.setSnapshot(e.Snapshot)
@@ -330,26 +313,27 @@ func (t *Table) Enter(e Entry) *Node {
 func (t *Table) Forget(id, lookups uint64) (removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
-	return t.forgetLocked(t.nodes[id], lookups)
+	return t.forgetLocked(t.nodes.get(id), lookups)
 }
 
 func (t *Table) forgetLocked(n *Node, lookups uint64) (removed []*Node) {
-	for ; n != nil && n.parent != nil; n, lookups = n.replacement, 1 {
+	for ; n != nil && n.parent != nil; n, lookups = n.Rare().replacement, 1 {
 		n.lookups -= min(lookups, n.lookups)
 		t.markLocked(n)
 		if n.lookups > 0 {
 			break
 		}
 
-		if !n.unlinked && n.replacement == nil {
-			delete(t.dentries, n.dentry())
+		if n.isIndexed() {
+			n.parent.EditRare().children.remove(n)
 		}
 
-		if next := n.replacement; next != nil {
-			next.replaced = slices.DeleteFunc(next.replaced, func(other *Node) bool { return other == n })
+		if next := n.Rare().replacement; next != nil {
+			r := next.EditRare()
+			r.replaced = slices.DeleteFunc(r.replaced, func(other *Node) bool { return other == n })
 		}
 
-		delete(t.nodes, n.ID)
+		t.nodes.remove(n)
 		removed = append(removed, n)
 	}
 	return removed
@@ -360,7 +344,8 @@ func (t *Table) AddTemporary() *Node {
 	t.mu.Lock()
 	defer t.unlock()
 	// The node needs a parent, because only the root has none.
-	n := t.addLocked(&Node{link: link{parent: t.nodes[RootID]}, unlinked: true, lookups: 1})
+	n := t.addLocked(&Node{link: link{parent: t.nodes.get(RootID)}, lookups: 1})
+	n.Set(unlinked, true)
 	n.inode = dfs.InodeID(firstTemporary + n.ID)
 	return n
 }
@@ -372,7 +357,7 @@ func (t *Table) LinkTemporary(n *Node, at Dentry, inode dfs.InodeID) {
 	n.lookups++
 	n.inode = inode
 	t.markLocked(n)
-	if parent := t.nodes[at.Parent]; parent != nil {
+	if parent := t.nodes.get(at.Parent); parent != nil {
 		t.removeNameLocked(at)
 		t.addNameLocked(n, link{parent, at.Name})
 	}
@@ -389,8 +374,9 @@ func (t *Table) Unlink(at Dentry) {
 func (t *Table) Rename(from, to Dentry) {
 	t.mu.Lock()
 	defer t.unlock()
-	n, parent := t.dentries[from], t.nodes[to.Parent]
-	if n == nil || parent == nil || t.dentries[to] == n {
+	n := t.atLocked(from)
+	parent := t.nodes.get(to.Parent)
+	if n == nil || parent == nil || t.atLocked(to) == n {
 		return
 	}
 	t.removeNameLocked(to)
@@ -407,41 +393,35 @@ func (t *Table) MarkStale(n *Node) {
 	t.markLocked(n)
 
 	switch {
-	case n.unlinked || n.parent == nil:
-	case t.dentries[n.dentry()] == n:
-		t.markStaleLocked(n.dentry())
+	case n.Has(unlinked) || n.parent == nil:
+	case n.isIndexed():
+		t.unlinkLocked(n)
+		n.Set(stale, true)
 	default: // n is no longer in the table. It is reachable only through an older node that it replaced.
-		n.unlinked, n.stale = true, true
+		n.Set(unlinked|stale, true)
+		t.pathEpoch++
 	}
 }
 
-// Successor describes the node that Supersede creates.
-type Successor struct {
-	SharesPrivate bool // it gets the Private of the old node
-	Variant       uint32
-}
-
-// Supersede gives the name of n to a new node, and transfers one lookup count from n to that. If a
-// concurrent lookup has already done so, it uses that node. Supersede also returns the nodes that
-// were removed, like Forget.
+// Supersede gives the name of n to a new node with the given Variant, and transfers one lookup
+// count from n to that. If a concurrent lookup has already done so, it uses that node, and created
+// is false. Supersede also returns the nodes that were removed, like Forget.
 //
 // The old node lives on for its open handles, and resolves to the same path as the new one.
-func (t *Table) Supersede(n *Node, successor Successor) (next *Node, removed []*Node) {
+func (t *Table) Supersede(n *Node, variant uint32) (next *Node, created bool, removed []*Node) {
 	t.mu.Lock()
 	defer t.unlock()
 
-	if n.replacement == nil {
-		next = t.addLocked(&Node{
-			link: n.link, inode: n.inode, unlinked: n.unlinked, stale: n.stale, Variant: successor.Variant,
-		})
-		if n.times != nil {
-			next.times = new(*n.times)
-		}
-		if successor.SharesPrivate {
-			next.Private = n.Private
+	created = n.Rare().replacement == nil
+	if created {
+		next = t.addLocked(&Node{link: n.link, inode: n.inode})
+		next.flags.Store(n.flags.Load() & uint32(unlinked|stale))
+		next.EditRare().variant = variant
+		if times := n.Rare().times; times != nil {
+			next.EditRare().times = new(*times)
 		}
 
-		if !n.unlinked {
+		if !n.Has(unlinked) {
 			t.indexLocked(next)
 		}
 		t.replaceLocked(n, next)
@@ -450,20 +430,22 @@ func (t *Table) Supersede(n *Node, successor Successor) (next *Node, removed []*
 	next = n.current()
 	next.lookups++
 	t.markLocked(next)
-	return next, t.forgetLocked(n, 1)
+	return next, created, t.forgetLocked(n, 1)
 }
 
 // replaceLocked makes next the replacement of n and of the nodes that n has replaced. So an old
 // node keeps only the newest one in the table, however many came in between.
 func (t *Table) replaceLocked(n, next *Node) {
-	n.lookups -= uint64(len(n.replaced))
-	for _, old := range append(n.replaced, n) {
-		old.replacement = next
-		next.replaced = append(next.replaced, old)
+	replaced := n.Rare().replaced
+	n.lookups -= uint64(len(replaced))
+	n.EditRare().replaced = nil
+
+	next.EditRare().replaced = append(replaced, n)
+	for _, old := range next.Rare().replaced {
+		old.EditRare().replacement = next
 		next.lookups++
 		t.markLocked(old)
 	}
-	n.replaced = nil
 	t.markLocked(next)
 }
 
@@ -473,11 +455,11 @@ func (t *Table) Siblings(n *Node) []*Node {
 	defer t.mu.Unlock()
 
 	newest := n.current()
-	if len(newest.replaced) == 0 && newest == n {
+	if len(newest.Rare().replaced) == 0 && newest == n {
 		return nil
 	}
 
-	all := append(slices.Clone(newest.replaced), newest)
+	all := append(slices.Clone(newest.Rare().replaced), newest)
 	return slices.DeleteFunc(all, func(other *Node) bool { return other == n })
 }
 
@@ -486,34 +468,40 @@ func (t *Table) indexLocked(n *Node) {
 	t.generation++
 	n.linkedAt = t.generation
 	t.markLocked(n)
-	t.dentries[n.dentry()] = n
+	n.parent.EditRare().children.put(n)
 }
 
 // addNameLocked gives the unlinked node n a name.
 func (t *Table) addNameLocked(n *Node, l link) {
 	n.link = l
-	n.unlinked = false
+	n.Set(unlinked, false)
 	t.indexLocked(n)
 }
 
 // removeNameLocked removes a name and returns its node, if any.
 func (t *Table) removeNameLocked(at Dentry) *Node {
-	n := t.dentries[at]
-	if n == nil {
-		return nil
+	n := t.atLocked(at)
+	if n != nil {
+		t.unlinkLocked(n)
 	}
+	return n
+}
 
-	delete(t.dentries, at)
+// unlinkLocked removes the name of n, which is indexed.
+func (t *Table) unlinkLocked(n *Node) {
+	n.parent.EditRare().children.remove(n)
+	n.Set(unlinked, true)
 	t.markLocked(n)
 
 	t.generation++
-	n.parent.childUnlinkedAt = t.generation
-	n.unlinked = true
-	return n
+	n.parent.EditRare().childUnlinkedAt = t.generation
+	if n.IsDir() {
+		t.pathEpoch++
+	}
 }
 
 func (t *Table) markStaleLocked(at Dentry) {
 	if n := t.removeNameLocked(at); n != nil {
-		n.stale = true
+		n.Set(stale, true)
 	}
 }

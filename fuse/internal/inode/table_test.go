@@ -27,7 +27,7 @@ func TestTableMatchesModel(t *testing.T) { testenv.Virtual(t, testTableMatchesMo
 func testTableMatchesModel(t *testing.T) {
 	for seed := range uint64(20) {
 		rnd := rand.New(rand.NewPCG(seed, 7))
-		tr := NewTable(host.NewReal(), "/data", nil, nil)
+		tr := NewTable(host.NewReal(), "/data", nil)
 		dirs := []*Node{tr.Get(RootID)}
 		for i := range 3 {
 			dirs = append(dirs, enter(tr, dirs[i].ID, "d", dfs.InodeID(2+i), tr.Generation(), false))
@@ -89,7 +89,7 @@ func comparePaths(t *testing.T, tr *Table, dirs []*Node, files map[Dentry]*Node,
 
 	for _, n := range removed {
 		want := dfs.NotFound
-		if n.stale { // replaced by another client
+		if n.Has(stale) { // replaced by another client
 			want = dfs.Stale
 		}
 		if p, err := tr.Path(n); !dfs.IsKind(err, want) {
@@ -126,7 +126,7 @@ func TestLateResponses(t *testing.T) {
 		}, old, true, true},
 	} {
 		testenv.RunVirtual(t, name, func(t *testing.T) {
-			tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
+			tr := NewTable(host.NewReal(), dfs.Root, nil)
 			enter(tr, RootID, "f", old, tr.Generation(), false)
 			generation := tr.Generation()
 			c.since(tr)
@@ -146,7 +146,7 @@ func TestLateResponses(t *testing.T) {
 func TestInvalidOperations(t *testing.T) { testenv.Virtual(t, testInvalidOperations) }
 
 func testInvalidOperations(t *testing.T) {
-	tr := NewTable(host.NewReal(), dfs.Root, nil, nil)
+	tr := NewTable(host.NewReal(), dfs.Root, nil)
 	dir := enter(tr, RootID, "d", 5, 0, false)
 	file := enter(tr, dir.ID, "f", 6, tr.Generation(), false)
 	if n := enter(tr, 999, "x", 7, tr.Generation(), false); n != nil {
@@ -189,7 +189,7 @@ func testInvalidOperations(t *testing.T) {
 func TestSaveDoesNotAllocate(t *testing.T) { testenv.Virtual(t, testSaveDoesNotAllocate) }
 
 func testSaveDoesNotAllocate(t *testing.T) {
-	table := NewTable(host.NewReal(), dfs.Root, recovery.New(make([]byte, 1<<20)), nil)
+	table := NewTable(host.NewReal(), dfs.Root, recovery.New(make([]byte, 1<<20)))
 	lookup := func() { enter(table, RootID, "name", 7, 0, false) }
 	lookup()
 	if n := testing.AllocsPerRun(100, lookup); n != 0 {
@@ -201,7 +201,7 @@ func testSaveDoesNotAllocate(t *testing.T) {
 func TestTimes(t *testing.T) { testenv.Virtual(t, testTimes) }
 
 func testTimes(t *testing.T) {
-	table := NewTable(host.NewReal(), "/", nil, nil)
+	table := NewTable(host.NewReal(), "/", nil)
 	n := &Node{}
 	content := time.Unix(1_000, 0)
 	shown := func() (a fuse.Attr) {
@@ -246,18 +246,18 @@ func FuzzRecord(f *testing.F) {
 func TestSupersededNodesAreFreed(t *testing.T) { testenv.Virtual(t, testSupersededNodesAreFreed) }
 
 func testSupersededNodesAreFreed(t *testing.T) {
-	table := NewTable(host.NewReal(), "/", nil, nil)
+	table := NewTable(host.NewReal(), "/", nil)
 	entry := Entry{Dentry: Dentry{RootID, "f"}, Inode: 7}
 	held := table.Enter(entry)
 
 	var newest *Node
 	for range 100 {
-		newest, _ = table.Supersede(table.Enter(entry), Successor{})
+		newest, _, _ = table.Supersede(table.Enter(entry), 0)
 		table.Forget(newest.ID, 1)
 	}
 
-	if siblings := table.Siblings(held); len(table.nodes) != 3 || len(siblings) != 1 || siblings[0] != newest {
-		t.Errorf("the table has %d nodes, and the old node %d siblings", len(table.nodes), len(siblings))
+	if siblings := table.Siblings(held); table.Len() != 3 || len(siblings) != 1 || siblings[0] != newest {
+		t.Errorf("the table has %d nodes, and the old node %d siblings", table.Len(), len(siblings))
 	}
 	if removed := table.Forget(held.ID, 1); len(removed) != 2 || table.CheckIndexes() != nil {
 		t.Errorf("%d nodes were removed: %v", len(removed), table.CheckIndexes())

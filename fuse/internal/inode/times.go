@@ -23,13 +23,14 @@ func (t *Table) Touch(n *Node, atime *time.Time) {
 	t.mu.Lock()
 	defer t.unlock()
 
-	if n.times == nil {
-		n.times = new(localTimes)
+	rare := n.EditRare()
+	if rare.times == nil {
+		rare.times = new(localTimes)
 	}
 
-	n.times.change = t.host.Now()
+	rare.times.change = t.host.Now()
 	if atime != nil {
-		n.times.access = dfs.ClampTime(*atime)
+		rare.times.access = dfs.ClampTime(*atime)
 	}
 	t.markLocked(n)
 }
@@ -41,7 +42,7 @@ func (t *Table) Times(n *Node, s *dfs.FileStatus) (atime, ctime time.Time) {
 	defer t.mu.Unlock()
 
 	atime, ctime = s.ModTime, later(s.ModTime, s.ChangeTime)
-	if local := n.times; local != nil {
+	if local := n.Rare().times; local != nil {
 		if !local.access.IsZero() {
 			atime = local.access
 		}

@@ -2,8 +2,8 @@
 // cache lease on them, and forwards the leading master's invalidations to the kernel.
 //
 // The master does not wait for the kernel to process an invalidation, because the kernel may hold a
-// lock while it waits for the master. So stat(2) can briefly return old attributes. open(2) always
-// checks with the client.
+// lock while it waits for the master. So stat(2) can briefly return old attributes. With the
+// general profile, open(2) always checks with the client.
 //
 // The package may be used only under a supervisor. A daemon that is killed during a blocking
 // invalidation cannot exit until a new daemon answers the pending requests.
@@ -11,6 +11,7 @@ package kernelcache
 
 import (
 	"maps"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -22,10 +23,14 @@ import (
 )
 
 const (
-	// maxTracked limits the number of paths that the kernel caches under a lease. Further paths get
-	// the default, short cache timeout.
-	maxTracked = 1 << 18
-	maxTimeout = 30 * time.Second
+	// maxTimeout limits the kernel's timeouts. The client pings the leader until they have ended,
+	// and with the dataset profile only a repeated lookup shows that a file is still in use.
+	maxTimeout = 10 * time.Minute
+	// maxQueued is the number of unsent invalidations from which the kernel gets only the default,
+	// short cache timeout.
+	maxQueued = 1 << 18
+	// replySeconds allows for the kernel, which starts a timeout only at the reply.
+	replySeconds = 30
 	// batchDelay is how long invalidations are queued before they are sent. Most are caused by this
 	// mount's own changes. After the delay, the kernel has usually released the directory's lock
 	// and forgotten removed nodes, which then need no invalidation.
@@ -38,30 +43,21 @@ type Kernel interface {
 	ExpireEntry(parent uint64, name string)
 }
 
-// Tracker records the paths that the kernel may cache for the duration of a cache lease, so that it
-// can invalidate them when the lease is revoked. Callers must check Enabled before calling Timeout.
+// Tracker marks the nodes that the kernel may cache for the duration of a cache lease, so that it
+// can invalidate them when the lease is revoked.
 type Tracker struct {
 	inodes  *inode.Table
+	created time.Time // inode.Node.LeasedUntil counts the seconds since then
 	enabled atomic.Bool
-
-	mu      sync.Mutex // acquired by the client's invalidation callback, which holds the client's mutex
-	tracked map[dfs.Path]grant
 
 	// The queues are separate because expiring a name waits for its directory's lock, and so for
 	// requests that may be waiting for a master. Invalidating attributes never blocks.
 	names, attributes queue
 }
 
-// grant records that the kernel was allowed to cache a node's name and attributes under a lease.
-type grant struct {
-	node    *inode.Node
-	dentry  inode.Dentry
-	granted time.Time
-}
-
 // NewTracker returns a disabled tracker.
 func NewTracker(inodes *inode.Table) *Tracker {
-	t := &Tracker{inodes: inodes, tracked: make(map[dfs.Path]grant)}
+	t := &Tracker{inodes: inodes, created: time.Now()}
 	t.names.wake, t.attributes.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	return t
 }
@@ -85,115 +81,69 @@ func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, r
 		}
 	})
 
-	go t.sweepLoop(done, fuseclient.For(c).OnInvalidate(t.invalidate))
+	unsubscribe := fuseclient.For(c).OnInvalidate(t.invalidate)
+	go func() {
+		<-done
+		unsubscribe()
+	}()
+
 	if resumed {
 		t.inodes.Each(func(n *inode.Node) {
 			if !n.InSnapshot() {
-				n.Leased.Store(true)
-				t.enqueue(grant{node: n})
+				n.LeasedUntil.Store(math.MaxUint32)
+				t.enqueue(n, inode.Dentry{})
 			}
 		})
 	}
 	t.enabled.Store(true)
 }
 
-// Enabled reports whether Start has been called.
-func (t *Tracker) Enabled() bool { return t.enabled.Load() }
-
 // Timeout returns how long the kernel may cache n's name and attributes. s is the status that c
-// fetched for path. Timeout returns 0 if c holds no cache lease on that status.
-func (t *Tracker) Timeout(c *client.Client, n *inode.Node, path dfs.Path, s *dfs.FileStatus) time.Duration {
-	// Most files of a large data set have no lease, and must not use up maxTracked.
-	if fuseclient.For(c).LeaseRemaining(path, s) == 0 {
+// fetched for n's path. Timeout returns 0 if c holds no cache lease on that status.
+func (t *Tracker) Timeout(c *client.Client, n *inode.Node, s *dfs.FileStatus) time.Duration {
+	if !t.enabled.Load() || t.names.full() {
 		return 0
 	}
 
-	// Check the lease again after tracking the path. A concurrent invalidation then either sees the
-	// tracked path and notifies the kernel, or has already ended the lease, so that the result is
-	// 0.
-	if at, known := t.inodes.DentryOf(n.ID); !known || !t.track(path, grant{n, at, time.Now()}) {
-		return 0
-	}
-	return min(fuseclient.For(c).LeaseRemaining(path, s), maxTimeout)
+	// Mark the node before checking the lease. A concurrent invalidation then either sees the mark
+	// and notifies the kernel, or has already ended the lease, so that the result is 0.
+	n.LeasedUntil.Store(t.seconds() + uint32(maxTimeout/time.Second) + replySeconds)
+	_, remaining := fuseclient.For(c).Lease(s, maxTimeout)
+	return remaining
 }
+
+func (t *Tracker) seconds() uint32 { return uint32(time.Since(t.created) / time.Second) }
 
 // Renamed makes the kernel revalidate the new name of a node that this mount has renamed. Otherwise
 // the kernel would apply the old name's lease timeout to the new name, which has no lease. n may be
 // nil.
 func (t *Tracker) Renamed(n *inode.Node) {
-	if n != nil && n.Leased.Load() {
+	if n != nil && n.LeasedUntil.Load() != 0 {
 		t.names.add(n.ID, inode.Dentry{})
 	}
 }
 
-// track records that the kernel caches path under a lease. It returns false if too many paths are
-// already tracked or waiting to be invalidated.
-func (t *Tracker) track(path dfs.Path, g grant) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	old, known := t.tracked[path]
-	if (!known && len(t.tracked) >= maxTracked) || t.names.full() {
-		return false
+// invalidate handles an invalidation from the client, which holds its mutex.
+func (t *Tracker) invalidate(path dfs.Path, scope fuseclient.Scope) {
+	depth := 0
+	switch scope {
+	case fuseclient.Children:
+		depth = 1
+	case fuseclient.Tree:
+		depth = math.MaxInt
 	}
 
-	if known && (old.node != g.node || old.dentry != g.dentry) {
-		// Invalidate the old entry now, because it is about to be overwritten and could not be
-		// found later.
-		t.enqueue(old)
-	}
-
-	g.node.Leased.Store(true)
-	t.tracked[path] = g
-	return true
-}
-
-// invalidate handles an invalidation of a path, or of a whole subtree.
-func (t *Tracker) invalidate(path dfs.Path, subtree bool) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-
-	if g, known := t.tracked[path]; known {
-		delete(t.tracked, path)
-		t.enqueue(g)
-	}
-	if !subtree {
-		return
-	}
-
-	for p, g := range t.tracked {
-		if path.Contains(p) {
-			delete(t.tracked, p)
-			t.enqueue(g)
+	now := t.seconds()
+	t.inodes.Walk(path, depth, func(n *inode.Node, at inode.Dentry) {
+		if n.LeasedUntil.Load() > now {
+			t.enqueue(n, at)
 		}
-	}
+	})
 }
 
-func (t *Tracker) enqueue(g grant) {
-	t.names.add(g.node.ID, g.dentry)
-	t.attributes.add(g.node.ID, g.dentry)
-}
-
-func (t *Tracker) sweepLoop(done <-chan struct{}, unsubscribe func()) {
-	defer unsubscribe()
-	ticker := time.NewTicker(maxTimeout)
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-done:
-			return
-		case now := <-ticker.C:
-			t.sweep(now)
-		}
-	}
-}
-
-// sweep stops tracking paths whose kernel cache timeout has long expired.
-func (t *Tracker) sweep(now time.Time) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.tracked, func(_ dfs.Path, g grant) bool { return now.Sub(g.granted) > 2*maxTimeout })
+func (t *Tracker) enqueue(n *inode.Node, at inode.Dentry) {
+	t.names.add(n.ID, at)
+	t.attributes.add(n.ID, at)
 }
 
 // queue is a set of nodes to invalidate, each with the name that it had. It never drops a node.
@@ -224,7 +174,7 @@ func (q *queue) add(id uint64, at inode.Dentry) {
 func (q *queue) full() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.nodes) >= maxTracked
+	return len(q.nodes) >= maxQueued
 }
 
 func (q *queue) drain() (nodes map[uint64]inode.Dentry) {

@@ -1,47 +1,42 @@
 package kernelcache
 
 import (
-	"fmt"
+	"math"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/inode"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// TestTrackerIsBounded checks that the tracked paths and the queues are bounded, and that no
-// invalidation is lost at the bound.
-func TestTrackerIsBounded(t *testing.T) { testenv.Virtual(t, testTrackerIsBounded) }
+// TestOnlyLeasedNodesAreInvalidated checks which nodes each scope of invalidation reaches.
+func TestOnlyLeasedNodesAreInvalidated(t *testing.T) {
+	testenv.Virtual(t, testOnlyLeasedNodesAreInvalidated)
+}
 
-func testTrackerIsBounded(t *testing.T) {
-	tr := NewTracker(nil)
-	now := time.Now()
-	fill := func() (tracked int) {
-		for tracked <= maxTracked &&
-			tr.track(dfs.Path(fmt.Sprint("/", tracked)), grant{node: &inode.Node{ID: uint64(tracked)}, granted: now}) {
-			tracked++
+func testOnlyLeasedNodesAreInvalidated(t *testing.T) {
+	inodes := inode.NewTable(host.NewReal(), dfs.Root, nil)
+	tr := NewTracker(inodes)
+	add := func(parent uint64, name string, leasedUntil uint32) uint64 {
+		n := inodes.Enter(inode.Entry{Dentry: inode.Dentry{Parent: parent, Name: name}, Inode: 9, Dir: true})
+		n.LeasedUntil.Store(leasedUntil)
+		return n.ID
+	}
+
+	const leased = math.MaxUint32
+	dir := add(inode.RootID, "d", leased)
+	add(dir, "unleased", 0)
+	add(add(dir, "child", leased), "grandchild", leased)
+	add(inode.RootID, "other", leased)
+
+	for scope, want := range map[fuseclient.Scope]int{fuseclient.Entry: 1, fuseclient.Children: 2, fuseclient.Tree: 3} {
+		tr.invalidate("/d", scope)
+		if names, attributes := len(tr.names.drain()), len(tr.attributes.drain()); names != want || attributes != want {
+			t.Errorf("scope %d: %d names and %d attributes, want %d", scope, names, attributes, want)
 		}
-		return tracked
-	}
-
-	first := fill()
-	tr.invalidate(dfs.Root, true)
-	whileFull := fill()
-	sent := len(tr.names.drain())
-	again := fill()
-	if first != maxTracked || whileFull != 0 || sent != maxTracked || again != maxTracked {
-		t.Errorf("tracked %d, then %d while %d were queued, then %d", first, whileFull, sent, again)
-	}
-
-	tr.sweep(now.Add(maxTimeout))
-	if len(tr.tracked) != maxTracked {
-		t.Error("live grants were swept")
-	}
-
-	tr.sweep(now.Add(time.Hour))
-	if len(tr.tracked) != 0 {
-		t.Error("expired grants were not swept")
 	}
 }
 

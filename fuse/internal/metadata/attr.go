@@ -25,7 +25,7 @@ const (
 // find(1) treat as unknown. The block count derives from the length, because the cluster stores
 // holes as zeros.
 func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
-	out.Ino = uint64(s.ID) ^ uint64(n.Variant)<<variantShift
+	out.Ino = uint64(s.ID) ^ uint64(n.Variant())<<variantShift
 	out.Size = uint64(s.Length)
 	out.Blocks = uint64(s.Length+sectorBytes-1) / sectorBytes
 	out.Mode = s.Mode&0o7777 | FileType(s)
@@ -47,7 +47,7 @@ func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 	out.SetTimes(&atime, &s.ModTime, &ctime)
 	n.Permissions.Store(identity.HashPermissions(s))
 	if s.IsDir() {
-		n.Directory.Store(s)
+		fs.Inodes.UpdateStatus(n, s)
 	}
 
 	out.Uid = fs.Callers.UID(s.Owner)

@@ -94,7 +94,7 @@ func (fs *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntry
 		// for entries that fit into the reply.
 		if entry != nil && s != nil && d.consumed <= fs.MaxListedNodes {
 			at := inode.Dentry{Parent: d.node.ID, Name: e.Name}
-			fs.Enter(inode.Entry{Dentry: at, Generation: d.generation, Listed: true}, s, entry)
+			fs.Enter(d.client, inode.Entry{Dentry: at, Generation: d.generation, Listed: true}, s, entry)
 		}
 		return entry != nil
 	})

@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/kernelcache"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/snapshot"
@@ -52,19 +53,17 @@ type Config struct {
 
 // Profile supplies the behavior that differs between the profiles.
 type Profile interface {
-	// NewPrivate returns the profile's state for a new node.
-	NewPrivate(*inode.Node) any
 	// Visible reports whether lookups and listings show a file.
 	Visible(*dfs.FileStatus) bool
 	// Bind lets the profile adjust the result of a lookup, after n's lookup count was incremented.
 	// It returns the node and status to report to the kernel. If the name must be looked up again,
-	// it undoes the increment and returns nil.
-	Bind(n *inode.Node, s *dfs.FileStatus, listed bool) (*inode.Node, *dfs.FileStatus)
+	// it undoes the increment and returns nil. compact is s in the form that the node keeps.
+	Bind(n *inode.Node, s *dfs.FileStatus, compact dfs.CompactStatus) (*inode.Node, *dfs.FileStatus)
 	// Status returns a node's attributes, and whether its file has been unlinked.
 	Status(fuse.Caller, *inode.Node) (s *dfs.FileStatus, unlinked bool, err error)
 	// Known returns the status with which to answer a lookup of n while the masters are down, or
-	// nil if the lookup must wait for them.
-	Known(n *inode.Node) *dfs.FileStatus
+	// zero if the lookup must wait for them.
+	Known(n *inode.Node) dfs.CompactStatus
 	// Evict releases the state of a node that the kernel has forgotten.
 	Evict(*inode.Node)
 }
@@ -92,7 +91,7 @@ type FS struct {
 	Inodes  *inode.Table
 	Handles *handle.Table
 	Callers *identity.Callers
-	Leases  *kernelcache.Tracker // disabled unless the profile starts it
+	Leases  *kernelcache.Tracker // disabled unless the mount starts it
 
 	profile   Profile
 	caching   Caching
@@ -102,10 +101,11 @@ type FS struct {
 
 // New returns the shared part of a profile's file system.
 func New(cfg Config, profile Profile, caching Caching) *FS {
-	inodes := inode.NewTable(cfg.Host, cfg.Root, cfg.Recovery, profile.NewPrivate)
+	inodes := inode.NewTable(cfg.Host, cfg.Root, cfg.Recovery)
 	return &FS{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), Config: cfg, profile: profile, caching: caching,
-		Inodes: inodes, Handles: handle.NewTable(cfg.Recovery), Leases: kernelcache.NewTracker(inodes),
+		Inodes: inodes, Handles: handle.NewTable(cfg.Recovery),
+		Leases:  kernelcache.NewTracker(inodes),
 		Callers: identity.NewCallers(cfg.Client, cfg.AllowOther),
 	}
 }
@@ -205,13 +205,13 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 		c := fs.Callers.Client(header.Caller)
 		generation := fs.Inodes.Generation()
 		at := inode.Dentry{Parent: header.NodeId, Name: name}
-		var known *dfs.FileStatus
+		var known dfs.CompactStatus
 		old := fs.Inodes.At(at)
 		if old != nil {
 			known = fs.profile.Known(old)
 		}
 
-		s, err := fs.StatNode(context.Background(), c, old, path, known)
+		s, err := fs.StatNode(context.Background(), c, old, path, known.Status)
 		if err != nil {
 			return fs.Errno(err)
 		}
@@ -222,19 +222,13 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 			return fuse.ENOENT
 		}
 
-		n, s := fs.Enter(inode.Entry{Dentry: at, Generation: generation}, s, out)
+		n, s := fs.Enter(c, inode.Entry{Dentry: at, Generation: generation}, s, out)
 		if n == nil {
 			continue
 		}
 
 		if snapshot.IsRoot(s) {
 			out.SetEntryTimeout(grantTimeout(c, s, maxRootTimeout))
-		} else if fs.Leases.Enabled() && !n.InSnapshot() {
-			timeout := max(fs.TTL, fs.Leases.Timeout(c, n, path, s))
-			out.SetAttrTimeout(timeout)
-			if out.EntryTimeout() > 0 {
-				out.SetEntryTimeout(timeout)
-			}
 		}
 		return fuse.OK
 	}
@@ -243,15 +237,24 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 // Enter adds the entry e with status s to the inode table, increments its lookup count, and fills
 // out with the reply for the kernel. The caller need not set the fields of e that derive from s.
 // Enter returns the node and the reported status. If s is out of date, it returns nil and changes
-// no lookup count.
-func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inode.Node, *dfs.FileStatus) {
+// no lookup count. c is the client that has fetched s.
+func (fs *FS) Enter(
+	c *client.Client, e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut,
+) (*inode.Node, *dfs.FileStatus) {
 	e.Inode = s.ID
 	e.Dir = s.IsDir()
 	e.Snapshot = snapshotOf(s)
 	n := fs.Inodes.Enter(e)
-	if n != nil {
-		n, s = fs.profile.Bind(n, s, e.Listed)
+	if n == nil {
+		return nil, nil
 	}
+
+	compact, leased := fuseclient.For(c).Lease(s, fs.TTL+1)
+	if leased == 0 {
+		compact = dfs.Compact(s)
+	}
+
+	n, s = fs.profile.Bind(n, s, compact)
 	if n == nil {
 		return nil, nil
 	}
@@ -260,7 +263,7 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 	fs.FillAttr(n, s, &out.Attr)
 
 	if n.InSnapshot() {
-		n.NameCached.Store(true)
+		n.Set(inode.NameCached, true)
 		if !fs.expiresWithGrant(s) {
 			out.SetAttrTimeout(forever)
 		}
@@ -270,15 +273,20 @@ func (fs *FS) Enter(e inode.Entry, s *dfs.FileStatus, out *fuse.EntryOut) (*inod
 		return n, s
 	}
 
+	timeout := fs.TTL
+	if leased > timeout {
+		timeout = max(timeout, fs.Leases.Timeout(c, n, s))
+	}
+
 	if e.Dir || !fs.IsContended(e.Dentry) {
-		n.NameCached.Store(true)
-		out.SetEntryTimeout(fs.TTL)
+		n.Set(inode.NameCached, true)
+		out.SetEntryTimeout(timeout)
 	} else {
-		n.LookedUp.Store(fs.Host.Now().UnixNano())
+		n.EditRare().LookedUp.Store(fs.Host.Now().UnixNano())
 	}
 
 	if fs.caching.keepsAttributes(s) {
-		out.SetAttrTimeout(fs.TTL)
+		out.SetAttrTimeout(timeout)
 	}
 	return n, s
 }
@@ -338,8 +346,8 @@ func (fs *FS) ReplyAttr(
 		out.SetTimeout(grantTimeout(fs.Callers.Client(caller), s, snapshot.Lease))
 	case s.Snapshot != nil:
 		out.SetTimeout(forever)
-	case fs.Leases.Enabled():
-		out.SetTimeout(max(fs.TTL, fs.Leases.Timeout(fs.Callers.Client(caller), n, s.Path, s)))
+	default:
+		out.SetTimeout(max(fs.TTL, fs.Leases.Timeout(fs.Callers.Client(caller), n, s)))
 	}
 	return fuse.OK
 }

@@ -49,7 +49,7 @@ func TestErrnos(t *testing.T) {
 func TestFill(t *testing.T) { testenv.Virtual(t, testFill) }
 
 func testFill(t *testing.T) {
-	f := &FS{Callers: identity.NewCallers(nil, false), Inodes: inode.NewTable(host.NewReal(), "/", nil, nil)}
+	f := &FS{Callers: identity.NewCallers(nil, false), Inodes: inode.NewTable(host.NewReal(), "/", nil)}
 	at := time.Unix(1700000000, 123456789)
 	for name, c := range map[string]struct {
 		status       dfs.FileStatus

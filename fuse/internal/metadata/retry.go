@@ -58,5 +58,5 @@ func (fs *FS) IsContended(at inode.Dentry) bool {
 
 // JustLookedUp reports whether the system call behind a request for n has itself looked n up.
 func (fs *FS) JustLookedUp(n *inode.Node) bool {
-	return !n.NameCached.Load() && fs.Host.Now().Sub(time.Unix(0, n.LookedUp.Load())) < retryWindow
+	return !n.Has(inode.NameCached) && fs.Host.Now().Sub(time.Unix(0, n.Rare().LookedUp.Load())) < retryWindow
 }

@@ -58,13 +58,14 @@ func (fs *FS) expiresWithGrant(s *dfs.FileStatus) bool { return s.IsDir() && !fs
 
 // StatNode is like fuseclient.Client.StatOrKnown for the path of n, which may be nil.
 func (fs *FS) StatNode(
-	ctx context.Context, c *client.Client, n *inode.Node, path dfs.Path, known *dfs.FileStatus,
+	ctx context.Context, c *client.Client, n *inode.Node, path dfs.Path, known func() *dfs.FileStatus,
 ) (*dfs.FileStatus, error) {
 	if n != nil && n.LeadsToSnapshot() {
-		known = n.Directory.Load()
-		if known != nil && known.ID >= snapshot.FirstDerivedID && known.Path == path {
-			return fs.statSnapshotsDirectory(ctx, c, n, known)
+		last := fs.Inodes.Status(n).StatusAt(path)
+		if last != nil && last.ID >= snapshot.FirstDerivedID && last.Path == path {
+			return fs.statSnapshotsDirectory(ctx, c, n, last)
 		}
+		known = func() *dfs.FileStatus { return last }
 	}
 
 	s, err := fuseclient.For(c).StatOrKnown(ctx, path, known)
@@ -86,16 +87,17 @@ func (fs *FS) StatNode(
 func (fs *FS) statSnapshotsDirectory(
 	ctx context.Context, c *client.Client, n *inode.Node, known *dfs.FileStatus,
 ) (*dfs.FileStatus, error) {
-	last := n.Revalidated.Load()
-	if fs.since(last) < snapshot.Lease || !n.Revalidated.CompareAndSwap(last, fs.Host.Now().UnixNano()) {
+	revalidated := &n.EditRare().Revalidated
+	last := revalidated.Load()
+	if fs.since(last) < snapshot.Lease || !revalidated.CompareAndSwap(last, fs.Host.Now().UnixNano()) {
 		return known, nil
 	}
 
-	s, err := fuseclient.For(c).StatOrKnown(ctx, known.Path, known)
+	s, err := fuseclient.For(c).StatOrKnown(ctx, known.Path, func() *dfs.FileStatus { return known })
 	if err == nil && s.ID == known.ID {
-		n.Directory.Store(s)
+		fs.Inodes.UpdateStatus(n, s)
 	} else {
-		n.Revalidated.Store(0)
+		revalidated.Store(0)
 	}
 	return s, err
 }
@@ -140,13 +142,13 @@ func (fs *FS) checkSnapshot(c *client.Client, n *inode.Node) error {
 
 // ReadInSnapshot answers a READ of n, a file in a dataset snapshot, with read, which fills buf.
 func (fs *FS) ReadInSnapshot(n *inode.Node, buf []byte, read func() (int, error)) (fuse.ReadResult, fuse.Status) {
-	lost := n.ContentLost.Load()
+	lost := n.Rare().ContentLost.Load()
 	if lost != 0 && fs.since(lost) < lossMemory {
 		return nil, fuse.Status(syscall.ESTALE)
 	}
 
 	count, err := read()
-	if dfs.IsKind(err, dfs.Stale) && n.ContentLost.Swap(fs.Host.Now().UnixNano()) == 0 {
+	if dfs.IsKind(err, dfs.Stale) && n.EditRare().ContentLost.Swap(fs.Host.Now().UnixNano()) == 0 {
 		fs.Log.Warn("cannot read a file of a dataset snapshot", "error", err)
 	}
 	if err != nil {

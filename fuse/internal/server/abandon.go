@@ -64,7 +64,7 @@ func (l *loop) watchInterrupted(id uint64) {
 			reply := make([]byte, headerBytes)
 			binary.NativeEndian.PutUint64(reply[8:], id)
 			putHeader(reply, headerBytes, -int32(syscall.EINTR))
-			_ = send(l.device, reply) // It fails if the handler has just replied.
+			_ = newDeviceIO(l.device).send(reply) // It fails if the handler has just replied.
 		}
 		if !current || abandon {
 			return
@@ -82,6 +82,16 @@ func (l *loop) find(id uint64) (*running, fuse.InHeader) {
 		}
 	}
 	return nil, fuse.InHeader{}
+}
+
+// interruptsDirectRequest reports whether a request is an INTERRUPT that needs no reply. go-fuse
+// does not know the direct requests, and would have the kernel repeat their interrupts endlessly.
+func (l *loop) interruptsDirectRequest(opcode uint32, request []byte) bool {
+	if opcode != opInterrupt || len(request) < sizeOf[fuse.InterruptIn]() {
+		return false
+	}
+	_, header := l.find(as[fuse.InterruptIn](request).Unique)
+	return slices.Contains(directOpcodes, header.Opcode)
 }
 
 // shouldAbandon reports whether the caller of an interrupted request should get EINTR now. A change

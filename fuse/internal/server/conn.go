@@ -1,5 +1,5 @@
 // Package server owns a FUSE connection to the kernel. It mounts or resumes the connection, reads
-// requests, writes replies and sends notifications. go-fuse decodes the requests and dispatches
+// requests, writes replies and sends notifications. go-fuse decodes most requests and dispatches
 // them to a file system.
 package server
 
@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"reflect"
+	"slices"
 	"sync"
 	"syscall"
 
@@ -174,7 +175,8 @@ func (c *Conn) Serve(log *slog.Logger, requests *metrics.Requests, done func()) 
 	protocol.HandleRequest([][]byte{init.message()}, [][]byte{make([]byte, shortBytes)})
 
 	go func() {
-		l := newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) })
+		d := &dispatcher{fs: c.fs, other: protocol.HandleRequest, log: log}
+		l := newLoop(raw, d.handle, log, func() { close(c.disconnected) })
 		l.requests = requests
 		l.fs = c.fs
 		l.mayHang = c.MayHang
@@ -252,6 +254,18 @@ func (c *Conn) DropEntry(parent uint64, name string) {
 	}
 }
 
+// Prune asks the kernel to forget the nodes that are not in use, and reports whether it can. That
+// needs Linux 6.18.
+func (c *Conn) Prune(nodes []uint64) bool {
+	const atOnce = 512
+	for some := range slices.Chunk(nodes, atOnce) {
+		if c.server.PruneNotify(some) == fuse.ENOSYS {
+			return false
+		}
+	}
+	return true
+}
+
 // ExpireEntry makes the kernel revalidate a name before its next use. Unlike DropEntry it leaves
 // the dentry in place, so getcwd(3) keeps working below it and mounts on it survive. It waits for
 // the directory's lock.
@@ -284,7 +298,7 @@ func (c *Conn) notify(code int32, body []byte) error {
 	if err != nil {
 		return err
 	}
-	return send(raw, message)
+	return newDeviceIO(raw).send(message)
 }
 
 // RaiseReadahead sets the kernel's readahead window for the mount at point to ReadaheadBytes. The

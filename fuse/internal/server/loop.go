@@ -13,7 +13,6 @@ import (
 	"unsafe"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
-	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/metrics"
 )
@@ -140,7 +139,7 @@ func (l *loop) addReaderLocked() {
 // work is the body of a request-serving goroutine. It serves requests until it is not needed, and
 // then sleeps until it is woken again.
 func (l *loop) work() {
-	r := &reader{}
+	r := &reader{device: newDeviceIO(l.device)}
 	l.mu.Lock()
 	l.handlers[&r.running] = true
 	l.mu.Unlock()
@@ -163,6 +162,7 @@ func (l *loop) work() {
 // reader is the state of one goroutine. Except for running, it is private.
 type reader struct {
 	running        running
+	device         *deviceIO
 	streak         int // back-to-back fast replies
 	request, reply [shortBytes]byte
 	in, out        [1][]byte
@@ -206,15 +206,8 @@ func (l *loop) read(r *reader) bool {
 // thousands of handlers may block at once and must not each hold a large buffer.
 func (l *loop) receive(r *reader) (request, large []byte, err error) {
 	buffer := l.getBuffer()
-	n := 0
-	closed := l.device.Control(func(fd uintptr) {
-		// These errors affect a single request. All others end the connection.
-		for err = syscall.EINTR; err == syscall.EINTR || err == syscall.ENOENT || err == syscall.ENOMEM; {
-			n, err = syscall.Read(int(fd), buffer)
-		}
-	})
-
-	switch err = errors.Join(closed, err); {
+	n, err := r.device.receive(buffer)
+	switch {
 	case err != nil:
 		return nil, nil, err
 	case n < int(unsafe.Sizeof(fuse.InHeader{})):
@@ -398,9 +391,9 @@ func (l *loop) reply(r *reader, header *fuse.InHeader, request []byte, start tim
 	}
 
 	finished = time.Now()
-	if n > 0 {
+	if n > 0 && !l.interruptsDirectRequest(opcode, request) {
 		// ENOENT means that the request was interrupted or has been answered.
-		err := send(l.device, reply[:n])
+		err := r.device.send(reply[:n])
 		if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.ENODEV) {
 			l.log.Warn("the kernel rejected a FUSE reply", "opcode", opcode, "error", err)
 		}
@@ -419,18 +412,6 @@ func putHeader(message []byte, length int, code int32) int {
 	binary.NativeEndian.PutUint32(message, uint32(length))
 	binary.NativeEndian.PutUint32(message[4:], uint32(code))
 	return length
-}
-
-// send writes one message to the kernel, and may block. It avoids os.File.Write, which serializes
-// writers. It uses writev(2) because the supervisor checks for that system call to detect a killed
-// daemon that is stuck in a notification.
-func send(device syscall.RawConn, message []byte) (err error) {
-	closed := device.Control(func(fd uintptr) {
-		for err = syscall.EINTR; err == syscall.EINTR; {
-			_, err = unix.Writev(int(fd), [][]byte{message})
-		}
-	})
-	return errors.Join(closed, err)
 }
 
 // payloadBytes returns the maximum size of the variable part of a request's reply.

@@ -8,10 +8,12 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/rpc"
 )
 
@@ -28,6 +30,7 @@ type Locator interface {
 
 // Source is what the readers of a mount share.
 type Source struct {
+	Host   host.Host
 	Client *client.Client
 	// Options returns further options for reading a version.
 	Options func(*dfs.FileStatus) []client.ReadOption
@@ -98,7 +101,7 @@ func (r *Reader) ReadAt(p []byte, offset int64) (int, error) {
 	}
 
 	wanted := p[:min(int64(len(p)), r.length-offset)]
-	if !r.readPreloaded(wanted, offset) {
+	if !r.readPreloaded(wanted, offset) && !r.readSmall(wanted, offset) {
 		if err := r.read(context.Background(), wanted, offset); err != nil {
 			return 0, err
 		}
@@ -113,11 +116,16 @@ func (r *Reader) ReadAt(p []byte, offset int64) (int, error) {
 // Preload reads the whole version, which must be small. Later reads are served from memory, if the
 // mount has some left, and then cannot fail. If Preload returns Stale, it has synced the file's
 // metadata with the under store.
-func (r *Reader) Preload(ctx context.Context) error {
+func (r *Reader) Preload(timeout time.Duration) error {
 	buffer := rpc.NewPageBuffer(int(r.length))
-	if err := r.read(ctx, buffer.Bytes(), 0); err != nil {
-		buffer.Free()
-		return err
+	if !r.readSmall(buffer.Bytes(), 0) {
+		ctx, cancel := r.source.Host.WithTimeout(context.Background(), timeout)
+		defer cancel()
+
+		if err := r.read(ctx, buffer.Bytes(), 0); err != nil {
+			buffer.Free()
+			return err
+		}
 	}
 
 	r.mu.Lock()
@@ -155,6 +163,19 @@ func (r *Reader) dropPreloadedLocked() {
 	}
 }
 
+// readSmall fills p if the version is a cached small file, and reports whether it did.
+func (r *Reader) readSmall(p []byte, offset int64) bool {
+	r.mu.Lock()
+	s, opened := r.status, r.file != nil
+	r.mu.Unlock()
+
+	// Only a client.File applies options, so a version that has some cannot take the shortcut.
+	if s == nil || opened || r.replaced.Load() || len(r.source.Options(s)) > 0 {
+		return false
+	}
+	return fuseclient.For(r.source.Client).ReadSmallFile(context.Background(), s, p, offset)
+}
+
 // read fills p, which must end within the version.
 func (r *Reader) read(ctx context.Context, p []byte, offset int64) error {
 	if r.replaced.Load() {
@@ -180,16 +201,6 @@ func (r *Reader) read(ctx context.Context, p []byte, offset int64) error {
 }
 
 func (r *Reader) readLocated(ctx context.Context, p []byte, offset int64) error {
-	r.mu.Lock()
-	s, opened := r.status, r.file != nil
-	r.mu.Unlock()
-
-	// Only a client.File applies options, so a version that has some cannot take the shortcut.
-	if !opened && int64(len(p)) == r.length && len(r.source.Options(s)) == 0 &&
-		fuseclient.For(r.source.Client).ReadSmallFile(ctx, s, p, nil) {
-		return nil
-	}
-
 	file, err := r.open()
 	if err != nil {
 		return err
@@ -213,7 +224,7 @@ func (r *Reader) open() (*sharedFile, error) {
 
 	file := r.file
 	if file == nil {
-		options := append(r.source.Options(r.status), client.WithThisVersion())
+		options := append(r.source.Options(r.status), client.WithThisVersion(), fuseclient.AfterSmallMiss())
 		opened, err := r.source.Client.OpenStatus(context.Background(), r.status, options...) // It sends no RPC.
 		if err != nil {
 			return nil, err

@@ -46,7 +46,7 @@ var leaderFaults = []string{KindKillLeader, KindCutLeader, "pause-leader", "deny
 // seeds runs each of them.
 var profiles = slices.Concat(
 	commonProfiles, []Profile{fuseProfile, permissionsProfile},
-	commonProfiles, []Profile{snapshotsProfile, permissionsProfile, peersProfile},
+	commonProfiles, []Profile{snapshotsProfile, permissionsProfile, peersProfile, leasesProfile},
 )
 
 var commonProfiles = []Profile{
@@ -334,4 +334,17 @@ func weights(rng *rand.Rand, types ...dfs.WriteType) map[string]int {
 		all[t.String()] = 1 + rng.IntN(4)
 	}
 	return all
+}
+
+// leasesProfile has clients cache one directory while they change it.
+var leasesProfile = Profile{
+	name:       "leases",
+	operations: []string{"shared-names"},
+	oneOf:      []string{"cut-client", "isolate-client", "slow-connection"},
+	moreFaults: append([]string{"cut-client", "lossy-network"}, leaderFaults...),
+	configure: func(s *Scenario, _ *rand.Rand) {
+		s.Workers, s.MetadataCache = 1, true
+	},
+	buggify:            []string{"counts as busy"},
+	buggifyProbability: 0.1,
 }

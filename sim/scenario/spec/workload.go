@@ -173,5 +173,6 @@ func OperationNames() []string {
 		"external-symlink", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
 		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy", "commit-output",
+		"shared-names",
 	}, FUSEOperations...)
 }

@@ -29,11 +29,11 @@ func For(c *client.Client) *Client {
 	return &Client{c, p.View, p.Data, p.Cache}
 }
 
-// LeaseRemaining returns the remaining time of the cache lease on status, which Stat returned for
-// path. Until then, OnInvalidate reports any change to the file, so the kernel may cache status.
-// Zero means that status must not be cached.
-func (c *Client) LeaseRemaining(path dfs.Path, status *dfs.FileStatus) time.Duration {
-	return c.cache.LeaseRemaining(c.view, path, status)
+// Lease returns the remaining time, up to limit, of the cache lease on status, which Stat or List
+// has returned. Until then, OnInvalidate reports any change to the file, so the kernel may cache
+// status. Lease also returns the cache's own copy of status. Both are zero if there is no lease.
+func (c *Client) Lease(status *dfs.FileStatus, limit time.Duration) (dfs.CompactStatus, time.Duration) {
+	return c.cache.Lease(c.view, status, limit)
 }
 
 // GrantRemaining returns the time left on the grant behind status, an entry of a dataset
@@ -42,11 +42,20 @@ func (c *Client) GrantRemaining(status *dfs.FileStatus) time.Duration {
 	return parts.Of(c.client).Snapshots.Remaining(c.view, status)
 }
 
-// OnInvalidate calls listener for each invalidated path until stop is called. below is set if
-// everything under path is invalid too. When the client loses contact with the leader, it
-// invalidates the whole root. listener must not block or call the client, because another client's
-// mutation is waiting for the invalidation.
-func (c *Client) OnInvalidate(listener func(path dfs.Path, below bool)) (stop func()) {
+// Scope is what an invalidation of a path covers.
+type Scope = metacache.Scope
+
+// The scopes of an invalidation.
+const (
+	Entry    = metacache.Entry    // the path itself
+	Children = metacache.Children // the entries of a directory
+	Tree     = metacache.Tree     // the path and all of its descendants
+)
+
+// OnInvalidate calls listener for each invalidation until stop is called. When the client loses
+// contact with the leader, it invalidates the root's tree. listener must not block or call the
+// client, because another client's mutation is waiting for the invalidation.
+func (c *Client) OnInvalidate(listener func(dfs.Path, Scope)) (stop func()) {
 	return c.cache.OnInvalidate(listener)
 }
 
@@ -59,21 +68,17 @@ func (c *Client) NoteReread(s *dfs.FileStatus) bool { return c.data.NoteReread(s
 // policies see it as in use.
 func (c *Client) NoteAccess(s *dfs.FileStatus) { c.data.NoteAccess(s) }
 
-// MaxLocalFiles is the number of files that ReadSmallFile looks up in one batch.
-const MaxLocalFiles = blockio.MaxLocalFiles
+// ReadSmallFile fills p from the given offset of a cached small file, and reports whether it did.
+// It makes at most one call to a worker, which concurrent reads share. It returns false if the file
+// is not small or not cached, or if a stream would be cheaper. The caller then uses Open, with
+// AfterSmallMiss.
+func (c *Client) ReadSmallFile(ctx context.Context, file *dfs.FileStatus, p []byte, offset int64) bool {
+	return c.data.ReadSmallFile(ctx, file, p, offset)
+}
 
-// ReadSmallFile reads a whole small file into p, and reports whether it did. It uses a
-// short-circuit read if it can, and otherwise, for the smallest files, a call that concurrent reads
-// share. It returns false if the file does not fit, is not cached or fails verification, or if the
-// client reads too few files for batches to be worthwhile. The caller then uses Open.
-//
-// When ReadSmallFile has to request the location of file from the worker, it includes the files
-// that are likely to be read next, which it gets by calling upcoming. If upcoming is nil or returns
-// none, it includes the files that follow file in the metadata cache.
-func (c *Client) ReadSmallFile(
-	ctx context.Context, file *dfs.FileStatus, p []byte, upcoming func() []*dfs.FileStatus,
-) bool {
-	return c.data.ReadSmallFile(ctx, file, p, upcoming)
+// AfterSmallMiss keeps a File from repeating what ReadSmallFile has just tried.
+func AfterSmallMiss() client.ReadOption {
+	return option.Func(func(o *blockio.Options) { o.SmallMissed = true })
 }
 
 // VerifiedSet records which chunks of a local cache file have passed checksum verification.

@@ -26,9 +26,20 @@ func (c *Client) UpdateWorkers(ctx context.Context) error { return c.data.Update
 // CheckMasters returns an error if no leader has responded when ctx ends.
 func (c *Client) CheckMasters(ctx context.Context) error { return c.view.Conn.CheckMasters(ctx) }
 
-// StatOrKnown is like Stat, but returns known instead of waiting for more than a few seconds while
-// no master serves the client. If known is nil, it is the same as Stat.
-func (c *Client) StatOrKnown(ctx context.Context, path dfs.Path, known *dfs.FileStatus) (*dfs.FileStatus, error) {
+// StatOrKnown is like Stat, but returns the result of lastKnown instead of waiting for more than a
+// few seconds while no master serves the client. If lastKnown or its result is nil, it is the same
+// as Stat.
+func (c *Client) StatOrKnown(
+	ctx context.Context, path dfs.Path, lastKnown func() *dfs.FileStatus,
+) (*dfs.FileStatus, error) {
+	if lastKnown == nil {
+		return c.view.Stat(ctx, path, nil)
+	}
+	if s := c.view.CachedStatus(path); s != nil {
+		return s, nil
+	}
+
+	known := lastKnown()
 	if known == nil {
 		return c.view.Stat(ctx, path, nil)
 	}

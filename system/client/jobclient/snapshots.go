@@ -31,16 +31,10 @@ func (c *Client) ListPage(ctx context.Context, dir dfs.Path, after string) (*Pag
 		return nil, dfs.Errorf(dfs.NotDirectory, "list", string(dir), "it is no longer a directory")
 	}
 
-	page := &Page{Dir: rpc.StatusFromProto(result.Status), Next: result.NextToken}
+	entries := session.EntriesOf(result, dir)
+	page := &Page{Dir: rpc.StatusFromProto(result.Status), Entries: entries, Next: result.NextToken}
 	if result.Unmappable != nil {
 		page.Unmappable = rpc.UnmappableFromProto(dir, result.Unmappable)
-	}
-
-	for _, e := range result.Entries {
-		s := rpc.StatusFromProto(e)
-		s.Path = session.ListedPath(dir, e)
-		s.Name = s.Path.Name()
-		page.Entries = append(page.Entries, s)
 	}
 	return page, nil
 }

@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/packed"
 )
 
 // maxExtentPages limits an extent to 1 GiB, whose checksums take 64 KiB.
@@ -26,9 +27,8 @@ const ChunkBytes = chunkBytes
 
 // Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
 // false if the page is not cached. The call counts as an access, but does not protect the pages
-// from eviction; the reader detects eviction as a checksum mismatch. Clients also locate files that
-// they may never read, so an unread block stays unread until MarkRead, and for a
-// packed file only MarkRead counts as an access.
+// from eviction; the reader detects eviction as a checksum mismatch. An unread block stays unread
+// until MarkRead, and for a packed file only MarkRead counts as an access.
 func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 	if ref.BlockSize%dfs.PageSizeBytes != 0 || offset < 0 || offset >= ref.Length {
 		// Short-circuit reads need checksum chunks that are aligned in the file. The chunks are not
@@ -82,4 +82,27 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 
 	s.Counters.Hits.Add((extent.Length + dfs.PageSizeBytes - 1) / dfs.PageSizeBytes)
 	return extent, extent.Length > 0
+}
+
+// maxNeighbors limits Neighbors, which takes about 30 ns for each.
+const maxNeighbors = 1 << 16
+
+// Neighbors returns the packed.Key and the offset of the records in the segment that has a packed
+// file. It also returns the segment's path, which is empty if the file is not packed.
+func (s *Store) Neighbors(ref *Ref) (path string, keys []uint64, offsets []uint32) {
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	own, ok := s.index.packedFor(ref)
+	if !ok {
+		return "", nil, nil
+	}
+
+	for _, slot := range own.seg.members[:min(len(own.seg.members), maxNeighbors)] {
+		if p, ok := s.index.member(own.seg, slot); ok {
+			keys = append(keys, packed.Key(p.record().File, p.pinned()))
+			offsets = append(offsets, uint32(p.position))
+		}
+	}
+	return own.seg.records.path, keys, offsets
 }

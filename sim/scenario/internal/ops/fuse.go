@@ -329,7 +329,8 @@ func (p *process) renameOver(name string, data []byte) error {
 }
 
 // readStale reads a file that another program has replaced since the leader last saw it. Nothing
-// changes during the read, so stale metadata must not make it fail.
+// changes during the read, so stale metadata must not make it fail, unless the mount never syncs.
+// Then it may fail once.
 func (p *process) readStale(ctx context.Context) error {
 	file := oracle.WholeValues{Log: p.Run.Violations, Name: p.uniqueName("stale")}
 	put := func() error {
@@ -353,6 +354,9 @@ func (p *process) readStale(ctx context.Context) error {
 	}
 
 	got, err := p.readFile(file.Name)
+	if err != nil && ignoreReplaced(err) == nil && p.Run.Settings.Master.Root.Sync == "never" {
+		got, err = p.readFile(file.Name)
+	}
 	if err == nil {
 		file.Check(p.String(), 0, got)
 	}

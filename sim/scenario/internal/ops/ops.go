@@ -73,6 +73,7 @@ var ByName = map[string]Operation{
 	"replace":            replace,
 	"rmtree":             removeTree,
 	"route":              readByRoute,
+	"shared-names":       sharedNames,
 	"scan":               scan,
 	"compaction":         compaction,
 	"share":              share,

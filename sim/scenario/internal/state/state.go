@@ -52,6 +52,7 @@ type Oracles struct {
 	Registers  *oracle.Registers
 	Creates    *oracle.ExclusiveCreates
 	Pins       *oracle.Pins
+	Names      map[string]*oracle.Name // by path; nil until their directory exists
 	Exclusion  oracle.MutualExclusion
 	Foreign    oracle.Foreign
 	Outputs    oracle.OutputOrder

@@ -26,13 +26,19 @@ type accessReporter struct {
 // NoteAccess records, without blocking, that a file was read without a worker's involvement, so
 // that policies see it as in use. Unsent records are lost when the client closes.
 func (c *Client) NoteAccess(s *dfs.FileStatus) {
-	a := &c.core.accessed
-	if !a.notes.Add(c.core.Host.Now(), RefOf(s)) {
+	var ref pb.FileRef
+	fillRef(&ref, s)
+	c.core.noteAccess(&ref)
+}
+
+func (c *engine) noteAccess(file *pb.FileRef) {
+	a := &c.accessed
+	if !a.notes.Add(c.Host.Now(), file) {
 		return
 	}
-	c.core.Counters.AccessesNoted.Add(1)
+	c.Counters.AccessesNoted.Add(1)
 	if a.running.CompareAndSwap(false, true) {
-		c.core.Host.Go("report-accesses", c.As(c.core.As(c.core.Config.Identity)).reportAccesses)
+		c.Host.Go("report-accesses", (&Client{c.As(c.Config.Identity), c}).reportAccesses)
 	}
 }
 

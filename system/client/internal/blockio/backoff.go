@@ -19,29 +19,17 @@ type skipState struct {
 
 // worthAsking reports whether to make a call now. Otherwise it counts the call as skipped.
 func (b *callBackoff[T]) worthAsking(target T) bool {
-	if b.skipped(target) {
-		return false
-	}
-
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	if s := b.skips[target]; s != nil && s.refusals == maxSkipExponent {
+	switch s := b.skips[target]; {
+	case s == nil:
+	case s.skip > 0:
+		s.skip--
+		return false
+	case s.refusals == maxSkipExponent:
 		s.skip = 1<<maxSkipExponent - 1 // Concurrent callers must not all try a hopeless target.
 	}
-	return true
-}
-
-// skipped counts a call as skipped, and returns false instead if the next call is due.
-func (b *callBackoff[T]) skipped(target T) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-
-	s := b.skips[target]
-	if s == nil || s.skip == 0 {
-		return false
-	}
-	s.skip--
 	return true
 }
 

@@ -25,7 +25,7 @@ const (
 var errRetryUnbatched = errors.New("retry without batching")
 
 // batchCall sends requests to a worker in one call, and returns their results in the same order.
-type batchCall[Q, R any] func(ctx context.Context, stub pb.DataClient, requests []Q) ([]R, error)
+type batchCall[Q, R any] func(ctx context.Context, stub pb.DataClient, key batchKey, requests []Q) ([]R, error)
 
 // batcher combines concurrent requests to one worker into one call, because an RPC costs more than
 // the work for a small file. A single caller is not delayed. A batcher is safe for concurrent use.
@@ -43,6 +43,10 @@ type batcher[Q, R any] struct {
 type batchKey struct {
 	address string // of the worker
 	mount   dfs.MountID
+
+	// These are for reads of small files.
+	readType dfs.ReadType
+	locate   bool
 }
 
 // batchQueue holds the unsent requests for one batchKey.
@@ -120,7 +124,7 @@ func (b *batcher[Q, R]) send(stub pb.DataClient, key batchKey, batch []*batchedR
 	}
 
 	ctx, cancel := b.conn.Host.WithTimeout(b.conn.Context, b.timeout)
-	results, err := b.call(ctx, stub, requests)
+	results, err := b.call(ctx, stub, key, requests)
 	cancel()
 	if err == nil && len(results) != len(batch) {
 		err = dfs.Errorf(dfs.Corrupted, "call worker", key.address, "it returned %d results for %d requests",

@@ -201,7 +201,7 @@ func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length i
 	fetched, err := int64(0), errRetryUnbatched
 	if length <= maxBatchedPrefetchBytes {
 		var result *pb.PrefetchResult
-		result, err = core.prefetches.do(ctx, stub, batchKey{w.Address, t.status.MountID}, request)
+		result, err = core.prefetches.do(ctx, stub, batchKey{address: w.Address, mount: t.status.MountID}, request)
 		if err == nil {
 			fetched, err = result.FetchedBytes, rpc.ErrorFromProto(result.Error)
 		}
@@ -237,7 +237,9 @@ func cachingTime(bytes int64) time.Duration {
 const maxBatchedPrefetchBytes = 256 << 10
 
 // callLoad is the batchCall for ranges that a user has asked to be cached.
-func callLoad(ctx context.Context, stub pb.DataClient, ranges []*pb.PrefetchRange) ([]*pb.PrefetchResult, error) {
+func callLoad(
+	ctx context.Context, stub pb.DataClient, _ batchKey, ranges []*pb.PrefetchRange,
+) ([]*pb.PrefetchResult, error) {
 	return callPrefetch(ctx, stub, pb.PrefetchReason_PREFETCH_LOAD, ranges...)
 }
 

@@ -1,6 +1,7 @@
 // Package blockio moves file data between a client and the workers.
 //
 // A File reads one version of a file, and the type content tracks where that version's blocks are.
+// Cached small files have a cheaper way (smallfiles.go).
 // A File prefers a short-circuit read from a worker on this machine. Otherwise a rangeReader
 // streams the data from the workers that may have the block, trying them in the order in which
 // package placement ranks them. It verifies each chunk, and after a failure continues at the same
@@ -43,11 +44,9 @@ type engine struct {
 	relays         *relayTable
 	shortCircuit   *shortCircuit
 	prefetches     *batcher[*pb.PrefetchRange, *pb.PrefetchResult]
-	lookups        *batcher[*pb.LocalRead, *pb.LocalExtent]
-	cachedReads    *batcher[*pb.FileRef, *pb.FileData]
-	cacheMisses    callBackoff[string] // of cachedReads, by the worker's address
+	smallReads     *batcher[*pb.FileRef, *pb.FileData]
+	smallMisses    callBackoff[string] // of smallReads, by the worker's address
 	prefetcher     *prefetch.Prefetcher
-	following      func(path dfs.Path, limit int) []*dfs.FileStatus
 	replay         *host.Semaphore // limits the bytes that uploads keep for resending
 	detector       *readahead.Detector
 	readahead      readaheadBudget
@@ -58,13 +57,12 @@ type engine struct {
 	cacheFills     *host.Semaphore
 }
 
-// New returns the first Client of view's connection; use As for further ones. The argument
-// following is a function that returns the files that are likely to be read after a path. If
-// transport is not nil, the new Client shares transport's list of workers.
-func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, transport *Client) *Client {
+// New returns the first Client of view's connection; use As for further ones. If transport is not
+// nil, the new Client shares transport's list of workers.
+func New(view *session.View, transport *Client) *Client {
 	conn := view.Conn
 	e := &engine{
-		Conn: conn, following: following, shortCircuit: newShortCircuit(conn.Host, conn.Config.DisableShortCircuit),
+		Conn: conn, shortCircuit: newShortCircuit(conn),
 		prefetches: newBatcher(conn, cacheBase, callLoad), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
 		relays:         newRelayTable(conn.Host, conn.Config.Machine, conn.Config.Zone),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
@@ -74,9 +72,9 @@ func New(view *session.View, following func(dfs.Path, int) []*dfs.FileStatus, tr
 		detector:       readahead.New(conn.Context, conn.Host, conn.Config.ReadaheadBytes),
 	}
 
-	e.localReads.locations = &e.shortCircuit.locations
-	e.lookups = newBatcher(conn, localTimeout, e.callLookUp)
-	e.cachedReads = newBatcher(conn, cachedReadTimeout, e.callReadCached)
+	e.localReads.records = &e.shortCircuit.records
+	e.localReads.unreported = e.noteAccess
+	e.smallReads = newBatcher(conn, smallReadTimeout, e.callReadSmall)
 	e.readahead.limit = conn.Config.ReadBufferBytes
 
 	if transport != nil {
@@ -134,6 +132,7 @@ type Options struct {
 	ReadType    dfs.ReadType
 	ThisVersion bool
 	Verified    *VerifiedSet
+	SmallMissed bool // ReadSmallFile has just failed
 
 	WriteType                                         dfs.WriteType
 	BlockSize                                         int64

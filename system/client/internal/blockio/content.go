@@ -54,8 +54,14 @@ func newContent(c *Client, status *dfs.FileStatus) *content {
 
 // RefOf returns what a worker needs to serve a file without asking the master.
 func RefOf(s *dfs.FileStatus) *pb.FileRef {
+	ref := new(pb.FileRef)
+	fillRef(ref, s)
+	return ref
+}
+
+func fillRef(ref *pb.FileRef, s *dfs.FileStatus) {
 	key := s.File()
-	ref := &pb.FileRef{
+	*ref = pb.FileRef{
 		Inode: uint64(key.Inode), Version: key.Version, Length: s.Length, BlockSize: s.BlockSize,
 		MountId: uint64(s.MountID), UfsPath: s.UfsPath, Fingerprint: s.Fingerprint,
 		Persisted: s.Persist == dfs.Persisted, Pinned: s.Pinned, Token: []byte(s.Token),
@@ -65,7 +71,6 @@ func RefOf(s *dfs.FileStatus) *pb.FileRef {
 		ref.Fingerprint = e.Fingerprint
 		ref.Snapshot = &pb.SnapshotRef{Id: e.ID, ObjectVersion: e.ObjectVersion, Path: string(s.Path)}
 	}
-	return ref
 }
 
 // fileRef returns the description of the file that requests to workers carry. Call it for each

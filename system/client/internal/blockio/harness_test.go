@@ -22,6 +22,6 @@ func inVirtualTime(
 			return
 		}
 		defer c.Close()
-		body(h, New(c.As(cfg.Identity), nil, nil), masters)
+		body(h, New(c.As(cfg.Identity), nil), masters)
 	})
 }

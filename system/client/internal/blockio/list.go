@@ -5,7 +5,6 @@ import (
 	"context"
 	"iter"
 
-	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -58,7 +57,7 @@ func (c *Client) ListPage(
 		list.WalkNs = int64(max(c.Conn.Host.Now().Sub(o.WalkBegan), 0))
 	}
 
-	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, session.Unary)
+	result, entries, err := c.View.List(ctx, list)
 	if err != nil {
 		return nil, "", dfs.Wrap(err, "list", string(dir))
 	}
@@ -66,13 +65,8 @@ func (c *Client) ListPage(
 		o.Unmappable(rpc.UnmappableFromProto(dir, result.Unmappable))
 	}
 
-	entries := make([]*dfs.FileStatus, len(result.Entries))
-	for i, e := range result.Entries {
-		entries[i] = rpc.StatusFromProto(e)
-		entries[i].Located = o.Locations
-		if path := session.ListedPath(dir, e); path != entries[i].Path {
-			entries[i].Path, entries[i].Name = path, e.Path
-		}
+	for _, e := range entries {
+		e.Located = o.Locations
 	}
 	return entries, result.NextToken, nil
 }

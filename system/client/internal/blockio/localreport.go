@@ -1,6 +1,7 @@
 package blockio
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -21,12 +22,14 @@ const (
 )
 
 // localReporter reports short-circuit reads to the workers, which cannot observe them. Workers use
-// the reports only for statistics, eviction and prefetching, so a report that fails is dropped. A
-// localReporter is safe for concurrent use.
+// the reports for statistics, eviction, prefetching and access times. Only the last must not be
+// lost, so the files of a report that fails go to the leader instead. A localReporter is safe for
+// concurrent use.
 type localReporter struct {
-	conn      *session.Conn
-	sending   *host.Mutex // held during flush
-	locations *locationCache
+	conn       *session.Conn
+	sending    *host.Mutex // held during flush
+	records    *recordCache
+	unreported func(*pb.FileRef)
 
 	mu      sync.Mutex
 	pending map[string][]*localReport // by the worker's address; nil if no flush is scheduled
@@ -37,7 +40,18 @@ type localReport struct {
 	request pb.ReportLocalReadsRequest
 	files   map[dfs.FileVersion]*pb.LocalFileReads // indexes request.Files
 	ranges  int
+	spare   []fileReads
 }
+
+// fileReads is the memory of one file in a report. That of many files is allocated at once.
+type fileReads struct {
+	reads  pb.LocalFileReads
+	file   pb.FileRef
+	first  pb.Range
+	ranges [1]*pb.Range
+}
+
+const fileReadsAtOnce = 32
 
 // add records a read from the worker at address. It performs no I/O.
 func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
@@ -58,7 +72,9 @@ func (r *localReporter) add(address string, s *dfs.FileStatus, readType dfs.Read
 		reports = append(reports, &localReport{files: map[dfs.FileVersion]*pb.LocalFileReads{}})
 		r.pending[address] = reports
 	}
-	reports[len(reports)-1].add(s, readType, offset, length)
+	if !reports[len(reports)-1].add(s, readType, offset, length) {
+		r.unreported(RefOf(s))
+	}
 }
 
 // canList reports whether r lists the file s or has space for it. A worker learns only from reports
@@ -67,26 +83,45 @@ func (r *localReport) canList(s *dfs.FileStatus) bool {
 	return r.ranges < maxReportedRanges || r.files[s.File()] != nil
 }
 
-func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
+// add counts a read, and reports whether r lists its file.
+func (r *localReport) add(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) bool {
 	r.request.Bytes += length
 	f := r.files[s.File()]
 	full := r.ranges == maxReportedRanges
 	if f == nil || f.ReadType != pb.ReadType(readType) {
-		if full {
-			return
+		if !full {
+			r.addFile(s, readType, offset, length)
 		}
-		f = &pb.LocalFileReads{File: RefOf(s), ReadType: pb.ReadType(readType)}
-		r.files[s.File()] = f
-		r.request.Files = append(r.request.Files, f)
+		return !full
 	}
 
 	f.Bytes += length
-	if last := len(f.Ranges) - 1; last >= 0 && f.Ranges[last].Offset+f.Ranges[last].Length == offset {
-		f.Ranges[last].Length += length
+	if last := f.Ranges[len(f.Ranges)-1]; last.Offset+last.Length == offset {
+		last.Length += length
 	} else if !full {
 		f.Ranges = append(f.Ranges, &pb.Range{Offset: offset, Length: length})
 		r.ranges++
 	}
+	return true
+}
+
+func (r *localReport) addFile(s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
+	if len(r.spare) == 0 {
+		r.spare = make([]fileReads, min(r.ranges+1, fileReadsAtOnce))
+	}
+	f := &r.spare[0]
+	r.spare = r.spare[1:]
+
+	fillRef(&f.file, s)
+	f.first.Offset, f.first.Length = offset, length
+	f.ranges[0] = &f.first
+	f.reads.File, f.reads.Ranges = &f.file, f.ranges[:]
+	f.reads.ReadType = pb.ReadType(readType)
+	f.reads.Bytes = length
+
+	r.files[s.File()] = &f.reads
+	r.request.Files = append(r.request.Files, &f.reads)
+	r.ranges++
 }
 
 // flush waits for a flush that is in progress, and then sends the pending reports. It drops
@@ -106,21 +141,32 @@ func (r *localReporter) flush() {
 	r.mu.Unlock()
 
 	for _, address := range slices.Sorted(maps.Keys(pending)) {
-		stub, err := r.conn.DataClient(address, "")
-		if err != nil {
-			continue
-		}
 		for _, report := range pending[address] {
-			response, _ := stub.ReportLocalReads(ctx, &report.request)
-			r.forgetEvicted(report.request.Files, response.GetEvicted())
+			if r.send(ctx, address, &report.request) == nil {
+				continue
+			}
+			for _, f := range report.request.Files {
+				r.unreported(f.File)
+			}
 		}
 	}
+}
+
+func (r *localReporter) send(ctx context.Context, address string, q *pb.ReportLocalReadsRequest) error {
+	stub, err := r.conn.DataClient(address, "")
+	if err != nil {
+		return err
+	}
+
+	response, err := stub.ReportLocalReads(ctx, q)
+	r.forgetEvicted(q.Files, response.GetEvicted())
+	return err
 }
 
 func (r *localReporter) forgetEvicted(files []*pb.LocalFileReads, evicted []uint32) {
 	for _, i := range evicted {
 		if i < uint32(len(files)) {
-			r.locations.remove(dfs.FileVersion{Inode: dfs.InodeID(files[i].File.Inode), Version: files[i].File.Version})
+			r.records.remove(dfs.FileVersion{Inode: dfs.InodeID(files[i].File.Inode), Version: files[i].File.Version})
 		}
 	}
 }

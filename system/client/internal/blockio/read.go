@@ -63,6 +63,9 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 		if n, cached, err := streams.read(r.ctx, t, p, r.offset); n > 0 || err != nil {
 			return n, cached, err
 		}
+		if !r.f.o.SmallMissed && t.c.readSmall(r.ctx, smallRead{t.status, readType, p, r.offset}, false) {
+			return len(p), true, nil
+		}
 		if n := t.readLocal(r.ctx, readType, p, r.offset); n > 0 {
 			return n, true, nil
 		}

@@ -1,7 +1,6 @@
 package blockio
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"hash/crc32"
@@ -67,7 +66,7 @@ func (c *Client) batchFiles(
 ) (batches []*fileBatch) {
 	open := map[string]*fileBatch{}
 	for i, s := range files {
-		if !isSmallPersisted(s) || s.Length > s.BlockSize {
+		if !isSmallPersisted(s) {
 			continue
 		}
 
@@ -141,60 +140,6 @@ func (c *Client) acceptFile(s *dfs.FileStatus, readType dfs.ReadType, got *pb.Fi
 	}
 	c.noteRead(s, readType, s.Length, got.Cached)
 	return true
-}
-
-// Limits of readCached.
-const (
-	// maxCachedReadBytes is the length above which a stream is as cheap, because it copies less.
-	maxCachedReadBytes = 32 << 10
-	// cachedReadTimeout leaves a slow worker to the streams, which detect and avoid it.
-	cachedReadTimeout = slowChunk
-)
-
-// readCached fills p with a whole small file from a worker whose segments this process cannot open,
-// and reports whether it did. Concurrent reads share a ReadFiles call. The call fetches nothing, so
-// that a miss cannot delay the other reads.
-func (c *Client) readCached(ctx context.Context, file *dfs.FileStatus, p []byte) bool {
-	if file.Length > min(maxCachedReadBytes, file.BlockSize) {
-		return false
-	}
-
-	t := newContent(c, file)
-	workers, err := t.candidates(ctx, 0)
-	if err != nil {
-		return false
-	}
-
-	relay := t.relayFor(c.core.Config.ReadType, 0, false)
-	address := cmp.Or(relay, workers[0]).Address
-	if c.core.shortCircuit.mayBeLocal(localSource{address, true}) || !c.core.cacheMisses.worthAsking(address) {
-		return false
-	}
-
-	stub, err := c.DataClient(address)
-	if err != nil {
-		return false
-	}
-
-	got, err := c.core.cachedReads.do(ctx, stub, batchKey{address, file.MountID}, t.fileRef())
-	if err == nil && relay != nil { // A batch may mix both kinds of file, so the relay has answered as a root.
-		got.Relay = nil
-	}
-
-	hit := err == nil && c.acceptFile(file, c.core.Config.ReadType, got)
-	c.core.cacheMisses.record(address, hit)
-	if hit {
-		copy(p, got.Data)
-	}
-	return hit
-}
-
-// callReadCached is the batchCall of readCached.
-func (c *engine) callReadCached(ctx context.Context, stub pb.DataClient, files []*pb.FileRef) ([]*pb.FileData, error) {
-	response, err := stub.ReadFiles(ctx, &pb.ReadFilesRequest{
-		Files: files, ReadType: pb.ReadType(c.Config.ReadType), CachedOnly: true, Reader: c.relays.describe(),
-	})
-	return response.GetFiles(), err
 }
 
 // ReadWhole returns the content of a file, all of one version.

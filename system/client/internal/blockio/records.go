@@ -1,28 +1,57 @@
 package blockio
 
 import (
+	"errors"
+	"io/fs"
+	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
-	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/packed"
 )
 
 // Limits of a recordCache.
 const (
-	maxRecords  = 1 << 21 // at about 60 bytes each
-	maxSegments = 1 << 16
-	// segmentValidity is how long a segment is read without a lookup after the worker has last
+	// recordShareBytes is the part of Config.MetadataCacheBytes for which one location is kept. A
+	// location itself takes about 30 bytes.
+	recordShareBytes = 128
+	maxSegments      = 1 << 16
+	maxAvoided       = 1 << 14
+	// segmentValidity is how long a segment is read without a call after the worker has last
 	// returned a record in it. It stops reads from a tier that the worker no longer uses.
 	segmentValidity = 10 * time.Second
+
+	// All records of a segment are located at once after minLocated have been located one by one.
+	// That is repeated for a growing segment after one more for each recordsPerCall that it had,
+	// because so many cost about as much as a call.
+	minLocated     = 8
+	recordsPerCall = 128
+
+	// After a segment could not be read, its worker is asked for data instead for this long. A
+	// container may have the segments of a worker that seems to be on another machine.
+	inaccessibleRetry = 10 * time.Second
+	otherMachineRetry = 10 * time.Minute
 )
 
-// recordCache holds the locations of packed files, so that later epochs read them without an RPC.
-// A record verifies its own identity, so an outdated location can only fail. A recordCache is not
-// safe for concurrent use.
+// recordCache holds the locations of packed files, so that later epochs read them without a call.
+// A record verifies its own identity, so a wrong location can only fail. That also lets the cache
+// identify files by a hash. It is safe for concurrent use.
 type recordCache struct {
-	records  flow.RecentMap[dfs.FileVersion, recordLocation]
-	segments flow.RecentMap[segmentName, *segment]
+	disk host.SharedDisk
+
+	mu       sync.Mutex
+	records  flow.RecentMap[uint64, storedLocation] // holds no pointers, to spare the collector
+	segments flow.RecentMap[uint32, *segment]
+	numbers  flow.RecentMap[segmentName, uint32]
+	lastID   uint32
+	avoided  flow.RecentMap[string, avoidance] // by the worker's address
+}
+
+type storedLocation struct {
+	segment uint32
+	offset  uint32
 }
 
 type segmentName struct {
@@ -33,41 +62,110 @@ type segmentName struct {
 // segment is what the records of one segment have in common.
 type segment struct {
 	segmentName
+	disk host.SharedDisk
+	id   uint32
+
+	// recordCache.mu guards these fields.
 	confirmed time.Time
+	credit    int // calls for single records; see minLocated
+}
+
+// ReadAt implements io.ReaderAt. It opens the segment each time, because an idle descriptor would
+// keep the space of a deleted segment allocated.
+func (s *segment) ReadAt(p []byte, offset int64) (int, error) {
+	return s.disk.ReadFileAt(s.path, p, offset)
 }
 
 type recordLocation struct {
 	segment *segment
-	offset  uint32
-	pinned  bool // whether the file was, at the time of the lookup
+	offset  int64
 }
 
-func newRecordCache() recordCache {
-	var c recordCache
-	c.records.Limit = maxRecords
+type avoidance struct {
+	since  time.Time
+	length time.Duration
+}
+
+func (c *recordCache) init(disk host.SharedDisk, metadataBytes int64) {
+	c.disk = disk
+	c.records.Limit = int(metadataBytes / recordShareBytes)
 	c.segments.Limit = maxSegments
-	return c
+	c.numbers.Limit = maxSegments
+	c.avoided.Limit = maxAvoided
 }
 
-// put stores a packed extent, which the worker at address has returned at time now.
-func (c *recordCache) put(file *dfs.FileStatus, address string, e *pb.LocalExtent, now time.Time) {
-	name := segmentName{address, e.Path}
-	s := c.segments.Get(name)
+// put stores the location of a file, which a worker has returned at time now. It reports whether
+// the caller should locate the segment's other records.
+func (c *recordCache) put(
+	file *dfs.FileStatus, name segmentName, offset int64, now time.Time,
+) (_ recordLocation, wantsNeighbors bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	s := c.segments.Get(c.numbers.Get(name))
 	if s == nil {
-		s = &segment{segmentName: name}
+		c.lastID++
+		s = &segment{segmentName: name, disk: c.disk, id: c.lastID}
 	}
 
 	s.confirmed = now
-	c.segments.Put(name, s)
-	c.records.Put(file.File(), recordLocation{s, uint32(e.RecordOffset), file.Pinned})
+	c.numbers.Put(s.segmentName, s.id)
+	c.segments.Put(s.id, s)
+
+	key := packed.Key(file.File(), file.Pinned)
+	stored := storedLocation{s.id, uint32(offset)}
+	if c.records.Get(key) != stored {
+		c.records.Put(key, stored)
+		s.credit++
+		wantsNeighbors = s.credit == minLocated
+	}
+	return recordLocation{s, offset}, wantsNeighbors
 }
 
-// get returns the location of a version, and reports whether it may be read without a lookup.
-func (c *recordCache) get(version dfs.FileVersion, now time.Time) (recordLocation, bool) {
-	r := c.records.Get(version)
-	return r, r.segment != nil && now.Sub(r.segment.confirmed).Abs() < segmentValidity
+// putNeighbors stores the locations of a segment's records.
+func (c *recordCache) putNeighbors(s *segment, keys []uint64, offsets []uint32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	s.credit = -len(keys) / recordsPerCall
+	for i, key := range keys[:min(len(keys), len(offsets))] {
+		c.records.Put(key, storedLocation{s.id, offsets[i]})
+	}
 }
 
-func (c *recordCache) has(version dfs.FileVersion) bool { return c.records.Get(version).segment != nil }
+// get returns the location of a file, if it may be read without a call.
+func (c *recordCache) get(file *dfs.FileStatus, now time.Time) (_ recordLocation, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 
-func (c *recordCache) remove(version dfs.FileVersion) { c.records.Delete(version) }
+	stored := c.records.Get(packed.Key(file.File(), file.Pinned))
+	s := c.segments.Get(stored.segment)
+	return recordLocation{s, int64(stored.offset)}, s != nil && now.Sub(s.confirmed).Abs() < segmentValidity
+}
+
+func (c *recordCache) remove(file dfs.FileVersion) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.records.Delete(packed.Key(file, false))
+	c.records.Delete(packed.Key(file, true))
+}
+
+// mayOpen reports whether this process may be able to open the segments of a worker.
+func (c *recordCache) mayOpen(address string, now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	a := c.avoided.Get(address)
+	return now.Sub(a.since).Abs() >= a.length
+}
+
+// avoid makes mayOpen return false for a time.
+func (c *recordCache) avoid(address string, now time.Time, length time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.avoided.Put(address, avoidance{now, length})
+}
+
+// isInaccessible reports whether an open has failed as it does for another user or in a container.
+func isInaccessible(err error) bool {
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
+}

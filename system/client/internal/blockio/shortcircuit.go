@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/access"
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/packed"
 	pb "github.com/forebay/forebay/system/proto"
 )
 
@@ -20,8 +20,8 @@ import (
 //
 // The worker returns a path and checksums, and does not pin the data. Every chunk is verified, so
 // data that was evicted, moved or damaged causes a fallback to streaming and never a wrong result.
-// A client that cannot open the path gets a descriptor from the worker, unless the path is a
-// segment of packed files.
+// A client that cannot open the path gets a descriptor from the worker. Packed files are read
+// otherwise; see smallfiles.go.
 
 // Limits for short-circuit reads.
 const (
@@ -38,47 +38,24 @@ type shortCircuit struct {
 
 	callBackoff[localSource] // of OpenLocal calls, which are useful if they lead to a readable file
 
-	local      sync.Map    // the localSources whose files this process can open
-	readsSmall atomic.Bool // local has had a source of small files
-
-	locations locationCache
+	records recordCache
 }
 
 // localSource is either the small files or the other files of one worker. They are tracked
-// separately, because a client that may not open segments can still get descriptors of large files.
+// separately, because small files are usually packed, and then have no cache file of their own.
 type localSource struct {
 	address string
 	small   bool
 }
 
-func (n *shortCircuit) isLocal(source localSource) bool {
-	_, ok := n.local.Load(source)
-	return ok
-}
-
-// mayBeLocal reports whether a source is local, or it is time to find that out again. Otherwise it
-// counts a lookup as skipped.
-func (n *shortCircuit) mayBeLocal(source localSource) bool {
-	return n.disk != nil && (n.isLocal(source) || !n.skipped(source))
-}
-
-func (n *shortCircuit) markLocal(source localSource) {
-	n.local.LoadOrStore(source, true)
-	if source.small {
-		n.readsSmall.Store(true)
+// newShortCircuit enables short-circuit reads unless they are disabled or the host has no shared
+// disk.
+func newShortCircuit(conn *session.Conn) *shortCircuit {
+	n := &shortCircuit{}
+	if !conn.Config.DisableShortCircuit {
+		n.disk, _ = conn.Host.(host.SharedDisk)
 	}
-}
-
-// newShortCircuit enables short-circuit reads unless disabled is set or h has no shared disk.
-func newShortCircuit(h host.Host, disabled bool) *shortCircuit {
-	disk, _ := h.(host.SharedDisk)
-	if disabled {
-		disk = nil
-	}
-
-	n := &shortCircuit{disk: disk}
-	n.locations.entries.Limit = maxLocations
-	n.locations.records = newRecordCache()
+	n.records.init(n.disk, conn.Config.MetadataCacheBytes)
 	return n
 }
 
@@ -96,16 +73,12 @@ type localExtent struct {
 	chunkBytes int64
 	checksums  []uint32 // one per chunk
 	identity   cacheFile
-	record     *packed.Record // if not nil, file is a segment, and the three fields above are unused
 }
 
-// newLocalExtent converts e, a plausible extent of the file s. The caller must set its file.
-func newLocalExtent(s *dfs.FileStatus, e *pb.LocalExtent) localExtent {
-	l := localExtent{from: e.Offset, to: e.Offset + e.Length, chunkBytes: e.ChunkBytes, checksums: e.Checksums}
-	if e.Packed {
-		l.record = &packed.Record{File: s.File(), Offset: e.RecordOffset, Length: s.Length}
-	}
-	return l
+// plausible reports whether an extent's offset, length and checksums are consistent.
+func plausible(e *pb.LocalExtent) bool {
+	return e.ChunkBytes > 0 && e.ChunkBytes <= maxLocalChunk && e.Offset%e.ChunkBytes == 0 &&
+		int64(len(e.Checksums)) == (e.Length+e.ChunkBytes-1)/e.ChunkBytes
 }
 
 // readLocal reads a prefix of p by a short-circuit read. It returns 0 if the caller must use a
@@ -219,10 +192,6 @@ func (t *content) closeExtent(part *localExtent) {
 // streams the data, and the stream reports any real error.
 func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
 	sc := t.c.core.shortCircuit
-	if sc.locations.takeMiss(t.status.File()) {
-		return nil
-	}
-
 	index, _ := t.blockAt(offset)
 	candidates, err := t.candidates(ctx, index)
 	if err != nil {
@@ -245,9 +214,7 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 	}
 
 	part := t.openExtent(ctx, source.address, readType, offset)
-	if part != nil {
-		sc.markLocal(source)
-	} else if insist {
+	if part == nil && insist {
 		t.rootMissed.Store(true)
 	}
 	if part != nil || sc.open.Load() < maxLocalExtents {
@@ -297,16 +264,15 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	}
 
 	h := t.c.core.Host
-	part := newLocalExtent(t.status, extent)
-	part.until = h.Now().Add(access.Interval)
-	part.address = address
+	part := localExtent{
+		from: extent.Offset, to: extent.Offset + extent.Length, chunkBytes: extent.ChunkBytes,
+		checksums: extent.Checksums, until: h.Now().Add(access.Interval), address: address,
+	}
 
 	part.file, err = t.c.core.shortCircuit.disk.OpenFile(extent.Path)
-	switch {
-	case extent.Packed: // A segment has no descriptor token, and must never become a backing file.
-	case err == nil:
+	if err == nil {
 		part.identity = t.verified.identify(h, address, extent.Path, part.file)
-	default:
+	} else {
 		part.file, err = t.c.core.openWithToken(extent.Path, extent.DescriptorToken)
 	}
 
@@ -339,11 +305,6 @@ var chunks = sync.Pool{New: func() any { b := make([]byte, 64<<10); return &b }}
 // into p, and a partial chunk through a buffer.
 func (l *localExtent) read(p []byte, offset int64) (int, error) {
 	n := min(int64(len(p)), l.to-offset)
-	if l.record != nil {
-		_, err := l.record.Read(l.file, p[:n], offset)
-		return int(n), err
-	}
-
 	start := offset - offset%l.chunkBytes
 	if offset+n < l.to {
 		n -= n % l.chunkBytes

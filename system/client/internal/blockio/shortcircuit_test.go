@@ -116,7 +116,7 @@ func (r *refusing) OpenWithToken(string, []byte) (host.ReadOnlyFile, error) {
 func TestStalledFDServer(t *testing.T) {
 	for err, want := range map[error]int{os.ErrDeadlineExceeded: 2, os.ErrNotExist: 100} {
 		h := &refusing{err: err}
-		c := &engine{Conn: &session.Conn{Host: h}, shortCircuit: newShortCircuit(h, false)}
+		c := &engine{Conn: &session.Conn{Host: h}, shortCircuit: newShortCircuit(&session.Conn{Host: h})}
 		for range 100 {
 			if _, err := c.openWithToken("f", nil); err == nil {
 				t.Fatal("openWithToken succeeded, want an error")
@@ -135,11 +135,12 @@ func TestStalledFDServer(t *testing.T) {
 func TestLookupBackoff(t *testing.T) { testenv.Virtual(t, testLookupBackoff) }
 
 func testLookupBackoff(t *testing.T) {
-	if newShortCircuit(host.NewReal(), true).disk != nil {
+	disabled := &session.Conn{Host: host.NewReal(), Config: session.Config{DisableShortCircuit: true}}
+	if newShortCircuit(disabled).disk != nil {
 		t.Error("short-circuit reads are enabled despite the setting")
 	}
 
-	n := newShortCircuit(host.NewReal(), false)
+	n := newShortCircuit(&session.Conn{Host: host.NewReal()})
 	if n.disk == nil {
 		t.Fatal("short-circuit reads are disabled, want enabled")
 	}

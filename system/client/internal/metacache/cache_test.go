@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"testing"
 	"time"
 
@@ -14,7 +13,6 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/hosttest"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/testenv"
@@ -29,6 +27,8 @@ type fakeLeader struct {
 	asked         int
 	leased        bool // the Leased flag of the last request
 	leaseTime     time.Duration
+	files, listed int // of each directory, if the client should list them; and the entries listed so far
+	except        []string
 	late          host.Event // if not nil, responses wait for it
 	silent        bool       // do not respond to pings
 	stream        *fakeStream
@@ -42,21 +42,37 @@ type fakeLeader struct {
 }
 
 func (p *fakeLeader) script(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
+	if list := b.Operations[0].GetListStatus(); list != nil {
+		return p.list(ctx, list)
+	}
+
 	get := b.Operations[0].GetGetStatus()
 	p.asked, p.leased = p.asked+1, get.Leased
-	r := &pb.Result{
-		Status: &pb.FileStatus{Id: 7, Path: get.Path, Length: p.length, Completed: true, Xattr: maps.Clone(p.xattr)},
-	}
+	r := &pb.Result{Status: p.status(get.Path)}
 	if p.fails != dfs.Unknown {
 		return clienttest.Respond(nil, dfs.Errorf(p.fails, "status", get.Path, "scripted"))
 	}
 	if p.stream != nil && get.StreamId == p.streams {
-		r.LeaseNs = int64(p.leaseTime)
+		r.CacheLease = p.lease()
 	}
 	if p.late != nil {
 		_ = p.late.Wait(ctx)
 	}
 	return clienttest.Respond(r, nil)
+}
+
+func (p *fakeLeader) status(path string) *pb.FileStatus {
+	return &pb.FileStatus{Id: 7, Path: path, Length: p.length, Completed: true, Xattr: maps.Clone(p.xattr)}
+}
+
+func (p *fakeLeader) lease() *pb.CacheLease {
+	lease := &pb.CacheLease{StatusNs: int64(p.leaseTime)}
+	if p.files > 0 {
+		lease.ListingNs = int64(p.leaseTime)
+		lease.RefreshNs = int64(p.leaseTime / 4 * 3)
+		lease.InPages = true
+	}
+	return lease
 }
 
 // Open implements pb.CallbacksClient.
@@ -120,7 +136,7 @@ func withCache(
 			return s.Length
 		}
 
-		p.stopListening = c.cache.OnInvalidate(func(dfs.Path, bool) {})
+		p.stopListening = c.cache.OnInvalidate(func(dfs.Path, Scope) {})
 		length("/")
 		_ = v.Sleep(context.Background(), 500*time.Millisecond)
 		body(v, p, length)
@@ -148,6 +164,10 @@ func TestCachedStatus(t *testing.T) {
 		},
 		"directory": func(h host.Host, p *fakeLeader) {
 			p.stream.out.TrySend(&pb.CallbackResponse{Number: 1, Trees: []string{"/d"}})
+			wait(h, time.Millisecond)
+		},
+		"recalled": func(h host.Host, p *fakeLeader) {
+			p.stream.out.TrySend(&pb.CallbackResponse{Number: 1, Recalled: []string{"/d"}})
 			wait(h, time.Millisecond)
 		},
 		"status lease expired": func(h host.Host, p *fakeLeader) { wait(h, 15*time.Second) },
@@ -219,6 +239,7 @@ func testSpan(t *testing.T) {
 func TestInvalidatedInFlight(t *testing.T) {
 	for what, invalidated := range map[string]*pb.CallbackResponse{
 		"file": {Number: 1, Paths: []string{"/d/f"}}, "directory": {Number: 1, Trees: []string{"/"}}, "stream": nil,
+		"recall": {Number: 1, Recalled: []string{"/d"}},
 	} {
 		t.Run(what, func(t *testing.T) {
 			withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
@@ -301,71 +322,19 @@ func TestSlowLeader(t *testing.T) {
 
 // TestSiblingsAreRenewed checks that one reply renews the statuses of its directory, and no others.
 func TestSiblingsAreRenewed(t *testing.T) {
-	h := hosttest.NewVirtual(1)
-	err := h.Run(func() {
-		s := New(&session.Conn{Host: h})
-		s.started = true
-		s.lease = lease{Span: Span{h.Now(), time.Hour}}
-
-		reply := func(path dfs.Path) {
-			_, a := s.find(nil, path)
-			s.complete(a, &dfs.FileStatus{}, &pb.Result{
-				LeaseNs: int64(time.Hour), FreshNs: int64(time.Minute), SiblingsFreshNs: int64(time.Minute),
-			})
-		}
-
-		want := func(path dfs.Path, cached bool) {
-			if got := s.lookupLocked(nil, path, h.Now()) != nil; got != cached {
-				t.Errorf("%s: cached is %v", path, got)
-			}
-		}
-
+	withCache(t, nil, func(h host.Host, p *fakeLeader, length func(dfs.Path) int64) {
 		for _, path := range []dfs.Path{"/d/a", "/d/b", "/d/changed", "/e/a"} {
-			reply(path)
+			length(path)
 		}
-		_ = h.Sleep(context.Background(), time.Minute)
-		want("/d/b", false)
+		_ = h.Sleep(context.Background(), p.leaseTime)
+		p.stream.out.TrySend(&pb.CallbackResponse{Paths: []string{"/d/changed"}})
+		_ = h.Sleep(context.Background(), time.Millisecond)
 
-		s.apply(nil, &pb.CallbackResponse{Paths: []string{"/d/changed"}})
-		reply("/d/a")
-		want("/d/b", true)
-		want("/d/changed", false)
-		want("/e/a", false)
-
-		s.forgetLocked(dfs.Root)
-		if len(s.directories) != 0 {
-			t.Errorf("%d directories remain in an empty cache", len(s.directories))
+		p.length, p.files = 2, 1
+		if length("/d/a") != 2 || length("/d/b") != 1 || length("/d/changed") != 2 || length("/e/a") != 2 {
+			t.Error("want only /d/b from the cache")
 		}
 	})
-	if err != nil {
-		t.Error(err)
-	}
-}
-
-// TestCacheIsBounded checks the limit on entries and the consistency of the eviction list.
-func TestCacheIsBounded(t *testing.T) { testenv.Virtual(t, testCacheIsBounded) }
-
-func testCacheIsBounded(t *testing.T) {
-	s := New(&session.Conn{Host: host.NewReal()})
-	s.started = true
-	keep := func(path string) {
-		_, a := s.find(nil, dfs.Path(path))
-		s.complete(a, &dfs.FileStatus{}, &pb.Result{LeaseNs: int64(time.Hour)})
-	}
-	for i := range maxEntries + 1000 {
-		keep(fmt.Sprintf("/%d/%d", i%10, i))
-	}
-
-	if len(s.entries) != maxEntries || len(s.list) != maxEntries || len(s.requests) != 0 {
-		t.Errorf("%d paths, %d in the list, %d requests", len(s.entries), len(s.list), len(s.requests))
-	}
-
-	s.forgetLocked(dfs.Path(fmt.Sprint("/", rand.IntN(10))))
-	for i, k := range s.list {
-		if k.index != i || s.entries[k.path] != k {
-			t.Fatalf("%s is at list position %d, but its index is %d", k.path, i, k.index)
-		}
-	}
 }
 
 // TestStatusesAreCopied checks that modifying a returned status does not affect the cache.
@@ -460,28 +429,31 @@ func TestRefusedStreams(t *testing.T) {
 	}
 }
 
-// TestLeaseRemaining checks that LeaseRemaining is zero for any status but the cached one, and that
+// TestLease checks that the result of Lease is zero for any status but the cached one, and that
 // listeners are notified if the leader stops responding within the returned time.
-func TestLeaseRemaining(t *testing.T) {
+func TestLease(t *testing.T) {
 	for _, leased := range []time.Duration{5 * time.Second, time.Hour} {
 		withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 			p.leaseTime = leased
 			s, _ := p.c.Stat(context.Background(), "/f")
 			older := *s
 			older.Mode++
-			left := p.c.cache.LeaseRemaining(p.c.View, "/f", s)
-			if left < 4*time.Second || left > leased || p.c.cache.LeaseRemaining(p.c.View, "/f", &older) != 0 ||
-				p.c.cache.LeaseRemaining(p.c.View, "/g", s) != 0 {
-				t.Errorf("LeaseRemaining = %v of a %v lease, or is nonzero for an uncached status", left, leased)
+			remaining := func(s *dfs.FileStatus) time.Duration {
+				_, left := p.c.cache.Lease(p.c.View, s, 10*time.Minute)
+				return left
+			}
+
+			left := remaining(s)
+			if left < 4*time.Second || left > min(leased, 10*time.Minute) || remaining(&older) != 0 {
+				t.Errorf("%v of a %v lease remain, or it is nonzero for an uncached status", left, leased)
 			}
 
 			lost := false
-			defer p.c.cache.OnInvalidate(func(path dfs.Path, below bool) { lost = path.IsRoot() && below })()
+			defer p.c.cache.OnInvalidate(func(path dfs.Path, scope Scope) { lost = path.IsRoot() && scope == Tree })()
 
 			_ = h.Sleep(context.Background(), left-time.Second)
 			p.silent = true
-			if _ = h.Sleep(context.Background(), 2*time.Second); !lost ||
-				p.c.cache.LeaseRemaining(p.c.View, "/f", s) != 0 {
+			if _ = h.Sleep(context.Background(), 2*time.Second); !lost || remaining(s) != 0 {
 				t.Errorf("listeners were not notified when the leader stopped responding within %v", left)
 			}
 		})
@@ -493,13 +465,13 @@ func TestLeaseRemaining(t *testing.T) {
 func TestOnInvalidate(t *testing.T) {
 	withCache(t, nil, func(h host.Host, p *fakeLeader, _ func(dfs.Path) int64) {
 		heard := ""
-		stop := p.c.cache.OnInvalidate(func(path dfs.Path, below bool) { heard += fmt.Sprintf("%s %v;", path, below) })
+		stop := p.c.cache.OnInvalidate(func(path dfs.Path, scope Scope) { heard += fmt.Sprintf("%s %v;", path, scope) })
 		for number := range uint64(2) {
 			p.stream.out.TrySend(&pb.CallbackResponse{Number: number + 1, Paths: []string{"/f"}, Trees: []string{"/d"}})
 			_ = h.Sleep(context.Background(), time.Millisecond)
 			stop()
 		}
-		if heard != "/f false;/d true;" {
+		if heard != fmt.Sprintf("/f %v;/d %v;", Entry, Tree) {
 			t.Errorf("notified of %q", heard)
 		}
 	})

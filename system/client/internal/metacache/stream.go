@@ -37,6 +37,63 @@ type callbackStream struct {
 	answered bool // no ping is outstanding
 }
 
+// leasedLocked reports whether the client's lease is valid. While it is, no new leader serves
+// requests.
+func (s *Cache) leasedLocked(now time.Time) bool {
+	return s.round-s.lease.round < roundsInLease && s.lease.Holds(now)
+}
+
+// noteLookupLocked keeps the lease renewed for as long as a lookup justifies. A ping costs the
+// leader about as much as a lookup, so that takes more than one lookup per lease period.
+func (s *Cache) noteLookupLocked(now time.Time) {
+	rounds := 0
+	if len(s.listeners) > 0 {
+		// Always renew for a FUSE mount. Its lookups are rare only because the kernel caches
+		// entries under this lease.
+		rounds = idleRounds
+	} else if now.Sub(s.lastLookup) < roundsInLease*s.pingInterval {
+		rounds = roundsInLease
+	}
+
+	s.lastLookup = now
+	s.startLocked()
+	if rounds > 0 {
+		s.pingUntilLocked(min(max(s.until, s.round)+rounds, s.round+idleRounds))
+	}
+}
+
+// pingUntilLocked keeps the lease renewed at least until the given round.
+func (s *Cache) pingUntilLocked(round int) {
+	s.until = max(s.until, round)
+	if s.wanted != nil {
+		s.wanted.Set()
+		s.wanted = nil
+	}
+}
+
+// startLocked starts the callback stream on first use.
+func (s *Cache) startLocked() {
+	if !s.started {
+		s.started = true
+		s.c.Host.Go("callback-stream", s.run)
+	}
+}
+
+// EnsureStream starts the callback stream, for a client that needs lock callbacks.
+func (s *Cache) EnsureStream() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.startLocked()
+	s.pingUntilLocked(s.round + idleRounds)
+}
+
+// roundLength returns the ping interval, which depends on the leader's lease duration.
+func (s *Cache) roundLength() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.pingInterval
+}
+
 // run keeps a callback stream open until the client closes. It empties the cache whenever a stream
 // ends, because the leader then stops sending invalidations for the cached entries.
 func (s *Cache) run() {

@@ -25,11 +25,12 @@ import (
 
 // Defaults for Config.
 const (
-	DefaultTimeout         = 30 * time.Second
-	DefaultKeepAlive       = 30 * time.Second
-	DefaultWorkerListAge   = 30 * time.Second
-	DefaultReadaheadBytes  = 128 << 20
-	DefaultReadBufferBytes = 512 << 20
+	DefaultTimeout            = 30 * time.Second
+	DefaultKeepAlive          = 30 * time.Second
+	DefaultWorkerListAge      = 30 * time.Second
+	DefaultReadaheadBytes     = 128 << 20
+	DefaultReadBufferBytes    = 512 << 20
+	DefaultMetadataCacheBytes = 512 << 20
 )
 
 // Config holds the settings of client.Config that the internal packages use.
@@ -48,6 +49,7 @@ type Config struct {
 	ReadBufferBytes     int64
 	DisableShortCircuit bool
 	MetadataCache       bool
+	MetadataCacheBytes  int64
 	TrustListings       bool
 	Pin                 *rpc.ClusterPin
 	Coalescer           rpc.CoalescerConfig
@@ -69,6 +71,7 @@ func (c *Config) setDefaults() {
 	setDefault(&c.WorkerListAge, DefaultWorkerListAge)
 	setDefault(&c.ReadaheadBytes, DefaultReadaheadBytes)
 	setDefault(&c.ReadBufferBytes, DefaultReadBufferBytes)
+	setDefault(&c.MetadataCacheBytes, DefaultMetadataCacheBytes)
 	setDefault(&c.Coalescer.CallTimeout, c.Timeout)
 }
 
@@ -90,8 +93,12 @@ type Counters struct {
 type Cache interface {
 	// Stat returns the status of path, from the cache if possible.
 	Stat(ctx context.Context, view *View, path dfs.Path) (*dfs.FileStatus, error)
-	// NameHint is called before a mutation is sent, and Mutated after it has ended.
-	NameHint(who *rpc.Caller, mutation *pb.Operation) *pb.NameHint
+	// Cached returns the cached status of path, or nil.
+	Cached(view *View, path dfs.Path) *dfs.FileStatus
+	// List executes list, which it may modify, and caches the page if possible. It also returns
+	// the page's entries.
+	List(ctx context.Context, view *View, list *pb.ListStatus) (*pb.Result, []*dfs.FileStatus, error)
+	// Mutated is called after a mutation has ended.
 	Mutated(mutation *pb.Operation, result *pb.Result)
 }
 

@@ -205,10 +205,6 @@ func (c *View) Mutate(ctx context.Context, op, path string, mutation *pb.Operati
 
 		sequence := current.Begin()
 		numbered := &pb.Operation{Sequence: sequence, NoFollow: c.NoFollow, Kind: mutation.Kind}
-		if c.Conn.Cache != nil {
-			numbered.NameHint = c.Conn.Cache.NameHint(c.ReadCaller, mutation)
-		}
-
 		caller := c.Caller(current, route)
 		result, indeterminate, err := c.Conn.Execute(ctx, caller, numbered, route)
 		for dfs.IsKind(err, dfs.DeadlineExceeded) && c.Conn.advances(callerCtx, caller, numbered) {

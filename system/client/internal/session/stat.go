@@ -35,6 +35,14 @@ func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.Fi
 	return c.getStatus(ctx, path, o, false)
 }
 
+// CachedStatus returns the status of path if the metadata cache has it, and otherwise nil.
+func (c *View) CachedStatus(path dfs.Path) *dfs.FileStatus {
+	if !c.usesCache(path, nil) {
+		return nil
+	}
+	return c.Conn.Cache.Cached(c, path)
+}
+
 // Follow is like Stat, but has the master follow a symbolic link in the last component.
 func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
 	if c.usesCache(path, o) {
@@ -101,10 +109,25 @@ func StatusOf(result *pb.Result, op string, path dfs.Path) (*dfs.FileStatus, err
 	return rpc.StatusFromProto(result.Status), nil
 }
 
-// ListedPath returns the path of an entry of dir. A master may send only the name.
-func ListedPath(dir dfs.Path, e *pb.FileStatus) dfs.Path {
-	if strings.HasPrefix(e.Path, "/") {
-		return dfs.Path(e.Path)
+// List returns the result of list, which it may modify, and the entries in that.
+func (c *View) List(ctx context.Context, list *pb.ListStatus) (*pb.Result, []*dfs.FileStatus, error) {
+	dir := dfs.Path(list.Path)
+	if c.usesCache(dir, nil) && !list.Locations && !list.Access {
+		return c.Conn.Cache.List(ctx, c, list)
 	}
-	return dir.Join(e.Path)
+
+	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_ListStatus{ListStatus: list}}, Unary)
+	return result, EntriesOf(result, dir), err
+}
+
+// EntriesOf returns the entries in a listing of dir. A master may send only their names.
+func EntriesOf(result *pb.Result, dir dfs.Path) []*dfs.FileStatus {
+	entries := make([]*dfs.FileStatus, len(result.GetEntries()))
+	for i, e := range result.GetEntries() {
+		entries[i] = rpc.StatusFromProto(e)
+		if !strings.HasPrefix(e.Path, "/") {
+			entries[i].Path = dir.Join(e.Path)
+		}
+	}
+	return entries
 }

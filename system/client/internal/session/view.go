@@ -18,8 +18,9 @@ type View struct {
 	// NoFollow sets Operation.no_follow.
 	NoFollow bool
 
-	who       dfs.Identity
-	anyMaster *rpc.Caller // for follower reads; nil if they are off
+	who         dfs.Identity
+	identityKey func() string
+	anyMaster   *rpc.Caller // for follower reads; nil if they are off
 
 	mu        sync.Mutex
 	mutations [numRoutes]*rpc.Caller // the Caller for each route's most recently used session
@@ -27,7 +28,12 @@ type View struct {
 
 // As returns a new View with linearizable reads.
 func (c *Conn) As(who dfs.Identity) *View {
-	return &View{Conn: c, who: who, ReadCaller: &rpc.Caller{Identity: rpc.IdentityToProto(who)}}
+	identity := rpc.IdentityToProto(who)
+	key := sync.OnceValue(func() string {
+		encoded, _ := identity.MarshalVT() // It cannot fail.
+		return string(encoded)
+	})
+	return &View{Conn: c, who: who, identityKey: key, ReadCaller: &rpc.Caller{Identity: identity}}
 }
 
 // As returns a new View with linearizable reads, which treats symbolic links as c does.
@@ -39,17 +45,17 @@ func (c *View) As(who dfs.Identity) *View {
 
 // WithNoFollow returns a View that is like c and shares its cached statuses, but has NoFollow set.
 func (c *View) WithNoFollow() *View {
-	return &View{Conn: c.Conn, ReadCaller: c.ReadCaller, NoFollow: true, who: c.who, anyMaster: c.anyMaster}
+	return &View{
+		Conn: c.Conn, ReadCaller: c.ReadCaller, NoFollow: true, who: c.who, identityKey: c.identityKey,
+		anyMaster: c.anyMaster,
+	}
 }
 
 // Identity returns the identity of the view.
 func (c *View) Identity() dfs.Identity { return c.who }
 
 // IdentityKey returns a string that is equal for the views of one identity.
-func (c *View) IdentityKey() string {
-	encoded, _ := c.ReadCaller.Identity.MarshalVT() // It cannot fail.
-	return string(encoded)
-}
+func (c *View) IdentityKey() string { return c.identityKey() }
 
 // DataClient returns a stub for the worker at address, whose calls count toward the view's user.
 func (c *View) DataClient(address string) (pb.DataClient, error) {

@@ -18,26 +18,30 @@ import (
 // stream stays in the table until its last lease expires, because the client may still be using its
 // cache.
 type Stream struct {
-	ID      uint64 // the client passes this ID in GetStatus to request a cache lease
+	ID      uint64 // the client passes this ID in its reads to request cache leases
 	Session dfs.SessionID
 	user    string // see Open
 	t       *Table
 	opened  int64 // the number of streams opened before this one
 	removed host.Event
 
-	held        map[Dentry]*grant
-	filters     []*filter // oldest first
+	held        map[*directory]struct{}
 	leases      int
 	pendingPing uint64 // the ping to respond to once all invalidations are acknowledged, or 0
-	closed      bool   // a closed stream gets no more grants or lease renewals
-	refused     int    // grants refused for lack of space since the client's whole cache was last invalidated
+	closed      bool   // a closed stream gets no more cache leases or renewals
+	refused     int    // cache leases refused for lack of space since the client's whole cache was last invalidated
 	flush       uint64 // the number of a pending response that invalidates everything, or 0
 	number      uint64 // the number of the last response that carried invalidations
 	out         *proto.CallbackResponse
-	open        *invalidation   // tracks the invalidations in out, the next response; may be nil
-	pending     []*invalidation // responses that the client has not acknowledged, oldest first
-	wake        host.Event      // set when out is ready to send
-	onReady     func()          // see OnReady; may be nil
+	pending     []awaitedResponse // oldest first
+	wake        host.Event        // set when out is ready to send
+	onReady     func()            // see OnReady; may be nil
+}
+
+// awaitedResponse is a response that the client has not acknowledged, and an invalidation in it.
+type awaitedResponse struct {
+	number       uint64
+	invalidation *invalidation
 }
 
 // Open opens a callback stream for session and closes the session's previous stream. The caller
@@ -52,7 +56,7 @@ func (t *Table) Open(session dfs.SessionID, user string) *Stream {
 
 	w := &Stream{
 		ID: t.h.Rand().Uint64() | 1, Session: session, t: t, opened: t.opened, removed: t.h.NewEvent(),
-		held: map[Dentry]*grant{}, user: user,
+		held: map[*directory]struct{}{}, user: user,
 		out: &proto.CallbackResponse{}, wake: t.h.NewEvent(), closed: t.ended,
 	}
 
@@ -69,12 +73,13 @@ func (t *Table) Open(session dfs.SessionID, user string) *Stream {
 	return w
 }
 
-// mayAddLocked reports whether the stream may have n more of something that the table has total of.
-func (w *Stream) mayAddLocked(n int, byUser overload.Counts, total, limit int) bool {
+// mayAddLocked reports whether the stream may add one to a total that has a limit. Each lease of
+// the stream's user counts toward that user's share.
+func (w *Stream) mayAddLocked(total, limit int) bool {
 	if w.user == "" {
-		return total+n <= limit
+		return total < limit
 	}
-	return overload.WithinShare(byUser[w.user]+n, total+n, limit)
+	return overload.WithinShare(min(w.t.leasesByUser[w.user], total)+1, total+1, limit)
 }
 
 // HasStream reports whether a session has a stream that is open or still has a lease.
@@ -111,7 +116,7 @@ func (w *Stream) Next(ctx context.Context) (*proto.CallbackResponse, error) {
 
 		if wake.IsSet() {
 			out := w.out
-			w.out, w.open, w.wake = &proto.CallbackResponse{}, nil, w.t.h.NewEvent()
+			w.out, w.wake = &proto.CallbackResponse{}, w.t.h.NewEvent()
 			w.t.mu.Unlock()
 			return out, nil
 		}
@@ -161,28 +166,11 @@ func (t *Table) NotifyLocks(session dfs.SessionID, locks dfs.InodeID) {
 	w.wakeLocked()
 }
 
-// invalidateLocked queues the invalidation of a path. It returns the invalidation to wait for, or
-// nil if the stream has no lease.
-func (w *Stream) invalidateLocked(path string, tree bool) *invalidation {
-	switch {
-	case !w.hasSpaceLocked():
-	case tree:
-		w.out.Trees = append(w.out.Trees, path)
-	default:
-		w.out.Paths = append(w.out.Paths, path)
-	}
-
-	if w.leases == 0 {
-		return nil
-	}
-	return w.invalidationLocked()
-}
-
 // hasSpaceLocked reports whether the next response can hold another invalidation. If it cannot,
 // hasSpaceLocked makes the response invalidate the client's whole cache instead.
 func (w *Stream) hasSpaceLocked() bool {
 	w.numberLocked()
-	if len(w.out.Paths)+len(w.out.Trees)+len(w.out.Filters) < maxBacklog {
+	if len(w.out.Paths)+len(w.out.Trees)+len(w.out.Recalled)+len(w.out.RecalledAbsence) < maxBacklog {
 		return true
 	}
 	w.flushLocked()
@@ -198,25 +186,15 @@ func (w *Stream) numberLocked() {
 	w.wakeLocked()
 }
 
-// flushLocked queues an invalidation of the client's whole cache. The client's grants stay in the
+// flushLocked queues an invalidation of the client's whole cache. The client's leases stay in the
 // table until it acknowledges the invalidation.
 func (w *Stream) flushLocked() {
 	w.numberLocked()
 	w.out.Paths = nil
-	w.out.Filters = nil
+	w.out.Recalled = nil
+	w.out.RecalledAbsence = nil
 	w.out.Trees = []string{string(dfs.Root)}
 	w.flush, w.refused = w.out.Number, 0
-}
-
-// invalidationLocked returns the invalidation that the next response will carry.
-func (w *Stream) invalidationLocked() *invalidation {
-	if w.open == nil {
-		w.open = &invalidation{number: w.out.Number, settled: w.t.h.NewEvent()}
-		w.pending = append(w.pending, w.open)
-		w.t.pending = append(w.t.pending, w.open)
-		w.t.waits.Add(1)
-	}
-	return w.open
 }
 
 // Acknowledge completes the invalidations of all responses up to number.
@@ -225,7 +203,7 @@ func (w *Stream) Acknowledge(number uint64) {
 	defer w.t.mu.Unlock()
 
 	for len(w.pending) > 0 && w.pending[0].number <= number {
-		w.t.completeLocked(w.pending[0])
+		w.t.acknowledgeLocked(w.pending[0].invalidation)
 		w.pending = w.pending[1:]
 	}
 
@@ -282,7 +260,7 @@ func (w *Stream) expireLease() {
 	}
 }
 
-// Close closes the stream. Its grants stay in force until its last lease expires.
+// Close closes the stream. Its cache leases stay in force until its own last lease expires.
 func (w *Stream) Close() {
 	w.t.mu.Lock()
 	defer w.t.mu.Unlock()
@@ -308,7 +286,7 @@ func (w *Stream) removeLocked() {
 
 	w.dropAllLocked()
 	for _, r := range w.pending {
-		w.t.completeLocked(r)
+		w.t.acknowledgeLocked(r.invalidation)
 	}
 
 	w.pending = nil
@@ -321,12 +299,9 @@ func (w *Stream) removeLocked() {
 	w.removed.Set()
 }
 
-// dropAllLocked drops the stream's grants and filters without notifying the client.
+// dropAllLocked drops the stream's cache leases without notifying the client.
 func (w *Stream) dropAllLocked() {
-	for _, p := range w.held {
-		w.t.dropLocked(p)
-	}
-	for len(w.filters) > 0 {
-		w.t.dropFilterLocked(w.filters[0])
+	for d := range w.held {
+		w.t.dropLocked(d, w)
 	}
 }

@@ -3,6 +3,7 @@ package cachelease
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -29,8 +30,17 @@ func onVirtualTime(t *testing.T, seed uint64, body func(*hosttest.Virtual, *Tabl
 // at returns the dentry of name in the root directory.
 func at(name string) Dentry { return Dentry{dfs.RootID, name} }
 
+func inRoot(w *Stream) Request { return Request{w.ID, dfs.Root, []dfs.InodeID{dfs.RootID}} }
+
 func (t *Table) grantFile(w *Stream, name string) bool {
-	return t.Grant(w.ID, dfs.Path("/"+name), []Dentry{{}, at(name)}, false)
+	granted, _ := t.GrantEntry(inRoot(w), name, true)
+	return granted
+}
+
+// grantDirectory grants a lease on the subdirectory of the root with the given number.
+func (t *Table) grantDirectory(w *Stream, number int) bool {
+	ids := []dfs.InodeID{dfs.RootID, dfs.RootID + 1 + dfs.InodeID(number)}
+	return t.GrantStatus(Request{w.ID, dfs.Root.Join(strconv.Itoa(number)), ids}, false)
 }
 
 func (t *Table) change(names ...string) {
@@ -52,7 +62,7 @@ func (w *Stream) next() (*proto.CallbackResponse, error) {
 // responses.
 type fakeClient struct {
 	stream  *Stream
-	cached  map[string]int // cached versions by name
+	cached  map[string]int // cached versions by name; see exists
 	arrived []*proto.CallbackResponse
 	pinged  time.Time
 	ping    uint64
@@ -75,7 +85,10 @@ func (k *fakeClient) receive(table *Table) {
 		delete(k.cached, path[1:])
 	}
 
-	if len(r.Trees) > 0 {
+	if len(r.RecalledAbsence) > 0 {
+		maps.DeleteFunc(k.cached, func(_ string, version int) bool { return !exists(version) })
+	}
+	if len(r.Trees)+len(r.Recalled) > 0 {
 		clear(k.cached)
 	}
 	if r.Pong != 0 && r.Pong == k.ping {
@@ -84,34 +97,69 @@ func (k *fakeClient) receive(table *Table) {
 	k.arrived = append(k.arrived, r)
 }
 
+// exists reports whether a name exists in a version. Each is created, changed twice, and removed.
+func exists(version int) bool { return version%4 != 0 }
+
+// read caches what the leader would lease with a lookup of name, or with a listing.
+func (k *fakeClient) read(table *Table, versions map[string]int, name string, list bool) {
+	if !list {
+		if granted, _ := table.GrantEntry(inRoot(k.stream), name, exists(versions[name])); granted {
+			k.cached[name] = versions[name]
+		}
+		return
+	}
+
+	page, granted := table.GrantPage(inRoot(k.stream), "", "")
+	for name, version := range versions {
+		if granted && (page.Absence || exists(version)) && !slices.Contains(page.Except, name) {
+			k.cached[name] = version
+		}
+	}
+}
+
+// advance returns the change that gives name its next version.
+func advance(versions map[string]int, name string) Change {
+	versions[name]++
+	if !exists(versions[name] - 1) {
+		return Change{Dentry: at(name), Kind: []ChangeKind{Created, Loaded}[versions[name]/4%2]}
+	}
+	return Change{Dentry: at(name)}
+}
+
 // TestNoStaleCacheEntries checks, for random orders of events, that once no invalidation is pending
-// for a name, no client with a valid lease has an old version of it.
+// for a name, no client with a valid lease has an old version of it. The directory is often busy.
 func TestNoStaleCacheEntries(t *testing.T) {
-	waited, used := 0, 0
-	for seed := range uint64(300) {
+	waited := 0
+	used := 0
+	recalls := int64(0)
+	for seed := range uint64(150) {
 		onVirtualTime(t, seed, func(v *hosttest.Virtual, table *Table) {
 			rng := rand.New(rand.NewPCG(seed, 1))
-			names := strings.Split("abcdef", "")
+			names := strings.Split("abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ", "")[:4+seed%48]
 			versions := map[string]int{}
+			for _, name := range names {
+				versions[name] = rng.IntN(2)
+			}
+
 			clients := make([]*fakeClient, 3)
 			for i := range clients {
 				clients[i] = &fakeClient{stream: table.Open(dfs.SessionID(i+1), ""), cached: map[string]int{}}
 			}
 
-			for range 200 {
+			for range 400 {
 				i := rng.IntN(len(clients))
 				name := names[rng.IntN(len(names))]
 				k := clients[i]
 				switch rng.IntN(7) {
 				case 0, 1:
-					if table.grantFile(k.stream, name) {
-						k.cached[name] = versions[name]
-					}
+					k.read(table, versions, name, rng.IntN(4) == 0)
 				case 2:
-					other := names[rng.IntN(len(names))]
-					versions[name]++
-					versions[other]++
-					table.change(name, other)
+					table.Invalidate([]Change{advance(versions, name), advance(versions, names[rng.IntN(len(names))])})
+					if rng.IntN(20) == 0 { // a burst
+						for _, name := range names {
+							table.Invalidate([]Change{advance(versions, name)})
+						}
+					}
 				case 3:
 					k.receive(table)
 				case 4:
@@ -157,16 +205,17 @@ func TestNoStaleCacheEntries(t *testing.T) {
 				k.stream.Close()
 			}
 
+			recalls += table.count.Recalls.Load()
 			_ = v.Sleep(context.Background(), 2*lease)
-			if p, w := table.Len(); p != 0 || w != 0 ||
-				len(table.held)+len(table.blocked)+len(table.pending)+len(table.sessions) != 0 || table.Busy() {
+			if p, w := table.Len(); p != 0 || w != 0 || table.Busy() ||
+				len(table.directories)-1+len(table.blocked)+len(table.pending)+len(table.sessions) != 0 {
 				panic(fmt.Sprintf("seed %d: %d leases and %d streams remain: %+v", seed, p, w, table))
 			}
 		})
 	}
 
-	if waited < 1000 || used < 1000 {
-		t.Errorf("too little coverage: %d waits and %d cache hits", waited, used)
+	if waited < 1000 || used < 1000 || recalls < 20 {
+		t.Errorf("too little coverage: %d waits, %d cache hits and %d recalls", waited, used, recalls)
 	}
 }
 
@@ -175,18 +224,18 @@ func TestNoStaleCacheEntries(t *testing.T) {
 func TestBounds(t *testing.T) {
 	for what, fill := range map[string]func(*Table, *Stream){
 		"leases": func(table *Table, w *Stream) {
-			for i := 0; table.grantFile(w, fmt.Sprint(i)); i++ {
+			for i := 0; table.grantDirectory(w, i); i++ {
 			}
 			for range maxRefused {
-				table.grantFile(w, "another")
+				table.grantDirectory(w, maxPerStream)
 			}
 		},
 		"backlog": func(table *Table, w *Stream) {
 			for i := range maxBacklog + 1 {
-				table.grantFile(w, fmt.Sprint(i))
+				table.grantDirectory(w, i)
 			}
 			for i := range maxBacklog + 1 {
-				table.change(fmt.Sprint(i))
+				table.Invalidate([]Change{{Dentry: at(fmt.Sprint(i)), Kind: DirectoryStatus}})
 			}
 		},
 	} {
@@ -256,9 +305,9 @@ func TestFullStream(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		w := table.Open(1, "")
 		for i := range maxPerStream + 1000 {
-			table.grantFile(w, strconv.Itoa(i))
+			table.grantDirectory(w, i)
 		}
-		if held, _ := table.Len(); held > maxPerStream || !table.grantFile(w, "0") || table.grantFile(w, "another") {
+		if held, _ := table.Len(); held > maxPerStream || !table.grantDirectory(w, 0) || table.grantFile(w, "f") {
 			t.Errorf("with %d leases: want an old one renewed and a new one refused", held)
 		}
 	})
@@ -267,13 +316,13 @@ func TestFullStream(t *testing.T) {
 // TestLeasesPerUser checks that a user with many streams leaves leases to another.
 func TestLeasesPerUser(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
-		table.grants = maxGrants - 8 // Pretend that other users have the rest.
+		table.leases.Store(maxLeases - 8) // Pretend that other users have the rest.
 		var streams []*Stream
 		fill := func(user string) (leases int) {
 			for ; ; leases++ {
 				w := table.Open(dfs.SessionID(len(streams)+1), user)
 				streams = append(streams, w)
-				if !table.Grant(w.ID, dfs.Root, []Dentry{{}}, true) {
+				if !table.GrantStatus(inRoot(w), false) {
 					return leases
 				}
 			}
@@ -286,9 +335,123 @@ func TestLeasesPerUser(t *testing.T) {
 		for _, w := range streams {
 			w.Close()
 		}
-		table.grants -= maxGrants - 8
-		if len(table.grantsByUser) > 0 {
-			t.Errorf("closed streams still count: %v", table.grantsByUser)
+		if len(table.leasesByUser) > 0 {
+			t.Errorf("closed streams still count: %v", table.leasesByUser)
+		}
+	})
+}
+
+// TestScopeOfChanges checks what a client with the entries of the root hears of each kind of
+// change, before and after it has also cached the root's status.
+func TestScopeOfChanges(t *testing.T) {
+	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
+		w := table.Open(1, "")
+		defer w.Close()
+
+		want := func(c Change, want string) {
+			t.Helper()
+			table.Invalidate([]Change{c})
+			if r, _ := w.next(); fmt.Sprint(r.GetPaths(), r.GetTrees()) != want {
+				t.Errorf("%+v: the client has received %v, want %s", c, r, want)
+			}
+		}
+
+		table.grantFile(w, "file")
+		want(Change{Kind: DirectoryStatus}, "[] []")
+		want(Change{Dentry: at("new"), Kind: Created}, "[] []")
+		want(Change{Dentry: at("new")}, "[] []")
+		want(Change{Dentry: at("file")}, "[/file] []")
+		want(Change{Dentry: at("file")}, "[] []")
+		table.grantFile(w, "file")
+		want(Change{Dentry: at("file")}, "[/file] []")
+
+		table.GrantStatus(inRoot(w), false)
+		table.grantDirectory(w, 1)
+		want(Change{Kind: DirectoryTimes}, "[] []")
+		want(Change{Kind: DirectoryStatus}, "[/] []")
+		want(Change{}, "[] [/]")
+		if table.Busy() || len(table.directories) != 1 {
+			t.Error("leases remain below an invalidated tree")
+		}
+	})
+}
+
+// TestBusyDirectory checks that a writer waits for its readers only a few times, that they keep
+// their files while it only creates others, and that leases return when it stops.
+func TestBusyDirectory(t *testing.T) {
+	for kind, keepsFiles := range map[ChangeKind]bool{Created: true, Updated: false} {
+		onVirtualTime(t, 1, func(v *hosttest.Virtual, table *Table) {
+			w := table.Open(1, "")
+			defer w.Close()
+
+			waits := 0
+			for i := range 1000 {
+				w.Renew(uint64(i + 1))
+				table.GrantPage(inRoot(w), "", "")
+				table.Invalidate([]Change{{Dentry: at(fmt.Sprint(i)), Kind: kind}})
+				table.change(fmt.Sprint(i)) // The writer completes the file.
+				waits += len(table.All().pending)
+
+				r, _ := w.next()
+				if table.Invalidating() {
+					_ = v.Sleep(context.Background(), lease/2) // The readers are slow.
+				}
+				w.Acknowledge(r.GetNumber())
+				_ = v.Sleep(context.Background(), time.Millisecond)
+			}
+
+			if waits != maxBurst+1 || table.grantFile(w, "old") != keepsFiles {
+				t.Errorf("kind %d: the writer has waited %d times, or the wrong leases are granted", kind, waits)
+			}
+
+			_ = v.Sleep(context.Background(), burstTime)
+			if page, _ := table.GrantPage(inRoot(w), "", ""); !page.Absence {
+				t.Errorf("kind %d: a quiet directory is not leased", kind)
+			}
+		})
+	}
+}
+
+// TestSlowWriter checks that changes at a steady, low rate leave a directory leased, also after a
+// burst.
+func TestSlowWriter(t *testing.T) {
+	onVirtualTime(t, 1, func(v *hosttest.Virtual, table *Table) {
+		w := table.Open(1, "")
+		defer w.Close()
+
+		for i := range 200 {
+			w.Renew(uint64(i + 1))
+			if !table.grantFile(w, "old") && i > 110 {
+				t.Errorf("no lease after %d changes", i)
+			}
+
+			table.change(fmt.Sprint(i))
+			r, _ := w.next()
+			w.Acknowledge(r.GetNumber())
+			if i >= 100 {
+				_ = v.Sleep(context.Background(), 500*time.Millisecond)
+			}
+		}
+
+		if n := table.count.Recalls.Load(); n != 1 {
+			t.Errorf("%d recalls, want 1", n)
+		}
+	})
+}
+
+// TestStatusChangeAfterTimes checks that a change of a directory's status waits for a client that
+// has not yet acknowledged a change of its times.
+func TestStatusChangeAfterTimes(t *testing.T) {
+	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
+		w := table.Open(1, "")
+		defer w.Close()
+
+		w.Renew(1)
+		table.GrantStatus(Request{w.ID, "/d", []dfs.InodeID{dfs.RootID, dfs.RootID + 1}}, true)
+		table.Invalidate([]Change{{Dentry: at("d"), Kind: DirectoryTimes}})
+		table.Invalidate([]Change{{Dentry: at("d"), Kind: DirectoryStatus}})
+		if len(table.At([]Dentry{at("d")}, 0).pending) == 0 {
+			t.Error("the change of the status does not wait")
 		}
 	})
 }

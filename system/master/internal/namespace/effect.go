@@ -36,6 +36,8 @@ type effect struct {
 	// replaces is the inode that is deleted or, if the operation knows it, overwritten. It is not
 	// logged.
 	replaces *inodestore.Inode
+	// change classifies an effect on an inode for the cache leases. It is not logged.
+	change cachelease.ChangeKind
 	// results is set only for effectResults.
 	results *sessionResults
 }

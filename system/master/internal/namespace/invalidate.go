@@ -1,7 +1,9 @@
 package namespace
 
 import (
+	"bytes"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -33,12 +35,14 @@ func (m *StateMachine) invalidate(t *cachelease.Table, effects []effect, mountsC
 		switch e.kind {
 		case effectPutInode, effectDeleteInode:
 			changes = append(changes, cachelease.Change{
-				Dentry: e.dentry(), Dir: e.kind == effectPutInode && (e.inode == nil || e.inode.IsDir()),
+				Dentry: e.dentry(), Kind: e.change,
+				Dir: e.kind == effectPutInode && (e.inode == nil || e.inode.IsDir()),
 			})
 		case effectPutRecord:
-			if at, ok := m.changedDirectory(e); ok {
-				changes = append(changes,
-					cachelease.Change{Dentry: at, Count: true, Times: e.table == inodestore.TableDirTimes})
+			if at, ok := m.changedDirectory(e); ok && e.table == inodestore.TableDirTimes {
+				changes = append(changes, cachelease.Change{Dentry: at, Kind: cachelease.DirectoryTimes})
+			} else if ok {
+				changes = append(changes, cachelease.Change{Dentry: at, Kind: cachelease.DirectoryStatus})
 			}
 		}
 
@@ -55,6 +59,27 @@ func (m *StateMachine) invalidate(t *cachelease.Table, effects []effect, mountsC
 	m.changes = changes
 }
 
+// changeKind classifies the replacement of the inode before by after. Either may be nil.
+func changeKind(before, after *inodestore.Inode) cachelease.ChangeKind {
+	switch {
+	case after == nil:
+		return cachelease.Updated
+	case before == nil && after.Persist == dfs.Persisted:
+		return cachelease.Loaded
+	case before == nil:
+		return cachelease.Created
+	}
+
+	sameDirectory := after.IsDir() && before.ID == after.ID && before.MountID == after.MountID &&
+		(after.Loaded || !before.Loaded)
+	sameAccess := before.Mode == after.Mode && before.Owner == after.Owner && before.Group == after.Group &&
+		before.Held == after.Held && maps.EqualFunc(before.Xattr, after.Xattr, bytes.Equal)
+	if sameDirectory && sameAccess {
+		return cachelease.DirectoryStatus
+	}
+	return cachelease.Updated
+}
+
 // appendAncestors adds the current ancestors of the changed dentries to changes.
 func (m *StateMachine) appendAncestors(changes []cachelease.Change) []cachelease.Change {
 	seen := map[dfs.InodeID]bool{0: true}
@@ -62,7 +87,7 @@ func (m *StateMachine) appendAncestors(changes []cachelease.Change) []cachelease
 		if dir := changes[i].Parent; !seen[dir] {
 			seen[dir] = true
 			if at, ok := m.directoryDentry(idKey(uint64(dir))); ok {
-				changes = append(changes, cachelease.Change{Dentry: at, Ancestor: true})
+				changes = append(changes, cachelease.Change{Dentry: at, Kind: cachelease.Ancestor})
 			}
 		}
 	}

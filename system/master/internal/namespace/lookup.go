@@ -249,9 +249,11 @@ func ToProto(n *inodestore.Inode, p dfs.Path, mounts *mounttable.Table) *proto.F
 	if n.Target != "" {
 		s.Target = []byte(n.Target)
 	}
+
 	if mount, rel := mounts.Resolve(p); mount != nil {
 		s.MountId, s.UfsPath = uint64(mount.ID), rel
 		s.ObjectStore = objectStoreOf(mount)
+		s.NeverSynced = dfs.NeverSyncs(mount.SyncInterval)
 	}
 	return s
 }

@@ -32,7 +32,7 @@ func testOverlayModel(t *testing.T) {
 		apply := func() {
 			p := waiting[0]
 			if err := store.Apply(p.sequence, func(b inodestore.Batch) {
-				(&StateMachine{sessions: newSessionTable()}).applyEffects(b, p.effects)
+				(&StateMachine{sessions: newSessionTable()}).applyEffects(b, p.effects, 0)
 			}); err != nil {
 				t.Fatal(err)
 			}

@@ -46,6 +46,7 @@ type StateMachine struct {
 	version atomic.Uint32                    // see Version
 	leases  atomic.Pointer[cachelease.Table] // the current epoch's table, or nil
 	changes []cachelease.Change              // a reusable buffer for invalidate
+	stamps  changeStamps
 }
 
 // entryKey identifies an entry uniquely among all leaders.
@@ -173,6 +174,7 @@ func (m *StateMachine) Restore(dir string) error {
 		return err
 	}
 
+	m.stamps.all = m.store.AppliedIndex()
 	m.wakeApplied(m.store.AppliedIndex())
 	return nil
 }
@@ -216,7 +218,7 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 	mountsChanged := false
 	err := m.store.Apply(last, func(b inodestore.Batch) {
 		for _, effects := range accepted {
-			mountsChanged = m.applyEffects(b, effects) || mountsChanged
+			mountsChanged = m.applyEffects(b, effects, last) || mountsChanged
 		}
 		m.putEndedEpochs(b)
 		position := binary.BigEndian.AppendUint64(nil, m.epoch)
@@ -293,9 +295,11 @@ func (m *StateMachine) admit(entry journal.Entry) ([]effect, error) {
 
 // applyEffects adds effects to b and updates the session table. It reports whether the mount table
 // must be reloaded afterwards. The caller holds m.mu for writing.
-func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect) (mountsChanged bool) {
+func (m *StateMachine) applyEffects(b inodestore.Batch, effects []effect, index uint64) (mountsChanged bool) {
 	for i := range effects {
 		e := &effects[i]
+		m.stamps.observe(e, index)
+
 		switch e.kind {
 		case effectPutInode:
 			if e.inode == nil {

@@ -266,6 +266,7 @@ func (t *txn) account(firstNew uint64) {
 		before := t.replaced(e, firstNew)
 		after := e.inode
 		written[at] = after
+		e.change = changeKind(before, after)
 		if now == 0 {
 			now = t.e.now().Unix()
 		}

@@ -115,9 +115,6 @@ func (b *batch) dispatch(i int) {
 		return
 	}
 
-	if hint := op.NameHint; hint != nil {
-		b.Coherence.Table.AddName(hint.Filter, dfs.NameHash(hint.Name))
-	}
 	contested, _ := b.contestedName(&b.req, s, op)
 	blocks := s.blocks || b.nearSnapshot(s, op)
 	if !blocks && contested == "" && len(b.entrySyncs(b.req, s, op)) == 0 && b.runInline(i, s) {

@@ -4,38 +4,24 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/proto"
 )
 
-// TestPages checks that a cached page is returned only for the same user, path and applied index,
-// and that the cache is bounded.
-func TestPages(t *testing.T) {
-	var s pageCache
-	key := func(user, path string) pageKey {
-		return keyOf(&namespace.Request{Identity: dfs.Identity{User: user}}, &proto.ListStatus{Path: path})
-	}
-	s.put(5, key("ann", "/a"), page{next: "z"})
-
-	for _, c := range []struct {
-		index      uint64
-		user, path string
-		known      bool
-	}{{5, "ann", "/a", true}, {5, "bob", "/a", false}, {5, "ann", "/b", false}, {6, "ann", "/a", false}} {
-		if p, known := s.get(c.index, key(c.user, c.path)); known != c.known || (known && p.next != "z") {
-			t.Errorf("%+v: %v, %v", c, p, known)
+// TestPageCache checks that only a repeated request asks for its page to be cached, and that the
+// cache is bounded.
+func TestPageCache(t *testing.T) {
+	var c pageCache
+	large := &page{entries: make([]byte, 1<<20)}
+	for dir := range dfs.InodeID(2 * maxRequested) {
+		key := pageKey{dir: dir}
+		_, first := c.get(key)
+		_, second := c.get(key)
+		c.put(key, large)
+		if cached, _ := c.get(key); first || !second || cached != large {
+			t.Fatalf("page %d: repeated %v and then %v, cached %v", dir, first, second, cached != nil)
 		}
 	}
 
-	s.put(6, key("ann", "/b"), page{})
-	if _, known := s.get(6, key("ann", "/a")); known {
-		t.Error("a page outlived its state")
-	}
-
-	for i := range 3 * maxPages {
-		s.put(7, key("ann", "/"+string(rune('a'+i))), page{})
-		if len(s.known) > maxPages {
-			t.Fatalf("%d pages", len(s.known))
-		}
+	if pages := len(c.newer) + len(c.older); pages > maxPageBytes>>20 || len(c.requested) > maxRequested {
+		t.Errorf("%d pages of 1 MiB, and %d keys", pages, len(c.requested))
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
-	"github.com/forebay/forebay/system/snapshot"
 )
 
 // view is the context in which read handlers run. It is valid only inside one call of
@@ -86,24 +85,18 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 		return nil, err
 	}
 
-	v.reveals = coherence.Read{Path: op.Path, Siblings: op.Filter != 0}
+	v.reveals = coherence.Read{Path: op.Path}
 	n, err := v.state.Status(v.reader, v.req, p)
 	v.checkFreshness(p, n, err, statusFreshness(op))
-	if op.Statahead {
-		skip := v.sync != nil || v.expiring != nil || v.leader == nil || v.leader.Coherence.Table.Crowded()
-		v.sync, v.expiring = nil, nil
-		if skip {
-			return &proto.Result{}, nil
-		}
-	}
 
-	// No invalidation announces that a dataset snapshot has taken one of these names.
-	mayBecomeVirtual := p.Name() == snapshot.DirName || p.Parent().Name() == snapshot.DirName
-	wantsLease := op.StreamId != 0 && v.sync == nil && !mayBecomeVirtual
-	if wantsLease && op.Filter != 0 && dfs.IsKind(err, dfs.NotFound) && v.inScope(p.Parent()) {
-		res := errorResult(err)
-		v.leader.Coherence.GrantNames(v.reader, v.req, op, p, res)
-		return res, nil
+	// Block locations cannot be leased, because they are not in the inode.
+	leases := v.mayLease(op.StreamId, op.Path, p) && !op.Locations && !op.SyncOverride
+	if leases && op.TrustListing && dfs.IsKind(err, dfs.NotFound) {
+		if lease := v.grantor(op.StreamId).Status(p, nil); lease != nil {
+			res := errorResult(err)
+			res.CacheLease = lease
+			return res, nil
+		}
 	}
 
 	if err == nil {
@@ -117,8 +110,8 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	}
 
 	res := &proto.Result{}
-	if wantsLease {
-		v.leader.Coherence.Grant(v.reader, op, p, n, res)
+	if leases {
+		res.CacheLease = v.grantor(op.StreamId).Status(p, n)
 	}
 
 	s := v.statusFor(n, p)
@@ -138,6 +131,15 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 
 	res.Status = s
 	return res, err
+}
+
+// mayLease reports whether a read of p, which the client calls text, may get a cache lease.
+func (v *view) mayLease(streamID uint64, text string, p dfs.Path) bool {
+	return streamID != 0 && v.sync == nil && text == string(p)
+}
+
+func (v *view) grantor(streamID uint64) coherence.Grantor {
+	return coherence.Grantor{Service: v.leader.Coherence, Reader: v.reader, Request: v.req, StreamID: streamID}
 }
 
 // checkParent implements GetStatus.if_parent.
@@ -167,6 +169,17 @@ func statusByID(v *view, id dfs.InodeID) (*proto.Result, error) {
 // listStatus returns the status of a directory and one page of its entries. A file lists as itself.
 // Only the first page can cause a sync.
 func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
+	if op.Locations || op.Access {
+		return v.list(op, v.readPage)
+	}
+	return v.list(op, v.readSharedPage)
+}
+
+// pageReader adds one page of the directory dir at p to res.
+type pageReader func(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus, res *proto.Result) error
+
+// list implements listStatus.
+func (v *view) list(op *proto.ListStatus, read pageReader) (*proto.Result, error) {
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
 		return nil, err
@@ -181,23 +194,16 @@ func listStatus(v *view, op *proto.ListStatus) (*proto.Result, error) {
 		return &proto.Result{}, err
 	}
 
-	index := v.state.AppliedIndex()
-	key := keyOf(v.req, op)
-	listed, cached := v.pages.get(index, key)
-	if uncacheable := op.Locations || op.Access; !cached || uncacheable {
-		listed, err = v.readPage(p, dir, op)
-		if err != nil {
-			v.sync = nil
-			return nil, err
-		}
-		if !uncacheable {
-			v.pages.put(index, key, listed)
-		}
+	res := &proto.Result{Status: v.statusFor(dir, p)}
+	if err := read(p, dir, op, res); err != nil {
+		v.sync = nil
+		return nil, err
 	}
 
-	s := v.statusFor(dir, p)
-	res := &proto.Result{NextToken: listed.next, Status: s, Entries: listed.entries}
-	if dir.IsDir() && s.MountId != 0 && op.StartAfter == "" {
+	if v.mayLease(op.StreamId, op.Path, p) && !op.Locations && !op.Access {
+		res.CacheLease = v.grantor(op.StreamId).Page(p, op.StartAfter, res.NextToken)
+	}
+	if dir.IsDir() && res.Status.MountId != 0 && op.StartAfter == "" {
 		res.Unmappable, err = namespace.UnmappableIn(v.reader, dir.ID)
 	}
 	return res, err
@@ -256,20 +262,20 @@ func markUnreadable(s *proto.FileStatus) {
 	s.Token = nil
 }
 
-// readPage reads one page of the directory dir at p.
-func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus) (page, error) {
+// readPage is a pageReader that sets Result.entries.
+func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus, res *proto.Result) error {
 	r, req := v.reader, v.req
 	entries, next, err := v.state.List(r, req, p, op.StartAfter, int(op.Limit))
 	if err != nil {
-		return page{}, err
+		return err
 	}
 
-	out := page{make([]*proto.FileStatus, 0, len(entries)), next}
+	res.Entries, res.NextToken = make([]*proto.FileStatus, 0, len(entries)), next
 	searchable := !dir.IsDir() || namespace.CheckAccess(req, dir, namespace.PermSearch, "list", p) == nil
 	bytes := 0
 	for i, n := range entries {
 		if bytes >= rpc.MaxListBytes {
-			out.next = entries[i-1].Name
+			res.NextToken = entries[i-1].Name
 			break
 		}
 
@@ -286,12 +292,12 @@ func (v *view) readPage(p dfs.Path, dir *inodestore.Inode, op *proto.ListStatus)
 
 		if op.Access {
 			if err := v.addAccessTime(n, s); err != nil {
-				return page{}, err
+				return err
 			}
 		}
 
-		out.entries = append(out.entries, s)
+		res.Entries = append(res.Entries, s)
 		bytes += s.SizeVT()
 	}
-	return out, nil
+	return nil
 }

@@ -164,7 +164,7 @@ func (v *view) virtualUsage(status *proto.FileStatus) (*proto.Result, error) {
 
 // listVirtualDirectory merges a page of the real directory with the snapshots in its range.
 func (v *view) listVirtualDirectory(op *proto.ListStatus, status *proto.FileStatus) (*proto.Result, error) {
-	res, err := listStatus(v, op)
+	res, err := v.list(op, v.readPage)
 	if err != nil && !lacksRealDirectory(err) {
 		return nil, err
 	}

@@ -68,7 +68,7 @@ func symlinksOfSetAttribute(op *proto.Operation) namespace.Follow {
 // followsSymlinks reports whether op follows any symbolic link.
 func (s *spec) followsSymlinks(op *proto.Operation) bool {
 	get := op.GetGetStatus()
-	return s.symlinks != nil && (!op.NoFollow || get.GetFollow()) && !get.GetStatahead() && get.GetInode() == 0
+	return s.symlinks != nil && (!op.NoFollow || get.GetFollow()) && get.GetInode() == 0
 }
 
 // followsLast reports whether op may follow a link in the last component of its path.
@@ -191,11 +191,14 @@ func (v *view) readResolved(s *spec, r resolved) *proto.Result {
 		get.MaxAgeNs = cmp.Or(get.LinkedMaxAgeNs, get.MaxAgeNs)
 		f = statusFreshness(get)
 		if r.summary != nil {
-			get.StreamId, get.Filter = 0, 0
+			get.StreamId = 0
 		}
 	} else if list := r.op.GetListStatus(); list != nil {
 		list.MaxAgeNs = cmp.Or(list.LinkedMaxAgeNs, list.MaxAgeNs)
 		f = listFreshness(list)
+		if r.summary != nil {
+			list.StreamId = 0
+		}
 	}
 
 	v.linked = true

@@ -40,9 +40,11 @@ func testShortCircuitReadsPromote(t *testing.T) {
 	}
 
 	isOn := func(f *proto.FileRef, dir string) bool {
-		r, err := server.OpenLocal(t.Context(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: f}}})
-		return err == nil && strings.HasPrefix(r.Extents[0].Path, dir)
+		ref, _ := fetch.Ref(f)
+		extent, _ := store.Locate(ref, 0)
+		return strings.HasPrefix(extent.Path, dir)
 	}
+
 	workertest.WaitFor(t, "the hot file to be promoted", func() bool {
 		_, err := server.ReportLocalReads(t.Context(), &proto.ReportLocalReadsRequest{
 			Bytes: hot.Length,

@@ -42,10 +42,14 @@ func (s *Server) ReadFiles(ctx context.Context, q *proto.ReadFilesRequest) (*pro
 			return nil, rpc.ToStatus(err)
 		}
 		total += min(file.Length, maxReadFilesBytes+1)
-		if total > maxReadFilesBytes {
+		if total > maxReadFilesBytes && !q.Locate {
 			return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "",
 				"the files have more than %d bytes: send several requests", maxReadFilesBytes))
 		}
+	}
+
+	if q.Locate {
+		return s.locateRecords(q), nil
 	}
 
 	turn, err := s.admit(ctx, s.reads, q.Files[0].MountId, 1+total/readFilesWeightBytes)

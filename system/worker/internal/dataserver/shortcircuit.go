@@ -29,7 +29,7 @@ func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto
 
 	response, checksums := &proto.OpenLocalResponse{}, 0
 	for i, read := range q.Reads {
-		extent := s.localExtent(read, dfs.ReadType(q.ReadType), q.Speculative)
+		extent := s.localExtent(read, dfs.ReadType(q.ReadType))
 		checksums += len(extent.Checksums)
 		if i > 0 && checksums > maxLocalChecksums {
 			break
@@ -39,35 +39,56 @@ func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto
 	return response, nil
 }
 
-// localExtent returns the cached extent that contains the read's offset, for a short-circuit read.
-// It returns an empty extent if the data is not cached or if its path is relative, since another
-// process would resolve that path differently. It also does so for a CACHE_PROMOTE read of data on
-// a slower tier, which the client must send through the Read RPC.
-func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, speculative bool) *proto.LocalExtent {
-	ref, err := fetch.Ref(read.File)
-	if err != nil || (readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, read.Offset) > 0) {
-		return &proto.LocalExtent{}
+// locate returns the cached extent that contains the given offset of a file, for a short-circuit
+// read. It fails if the data is not cached or if its path is relative, since another process would
+// resolve that path differently. It also fails for a CACHE_PROMOTE read of data on a slower tier,
+// which the client must send through the Read RPC.
+func (s *Server) locate(ref *blockstore.Ref, offset int64, readType dfs.ReadType) (blockstore.Extent, bool) {
+	if readType == dfs.ReadCachePromote && s.c.Store.TierOf(ref, offset) > 0 {
+		return blockstore.Extent{}, false
 	}
 
-	cached, ok := s.c.Store.Locate(ref, read.Offset)
-	if !ok || !filepath.IsAbs(cached.Path) {
-		return &proto.LocalExtent{}
-	}
+	cached, ok := s.c.Store.Locate(ref, offset)
+	return cached, ok && filepath.IsAbs(cached.Path)
+}
 
-	if !speculative {
-		// ReportLocalReads does not update access times, so clients repeat OpenLocal periodically
-		// to keep them current.
-		s.accesses.Add(s.h.Now(), read.File)
-		s.planner.Read(read.File, read.Offset)
-	}
-
-	if cached.Packed {
-		// A segment holds other users' files, so it must never get a descriptor token. A client may
-		// use the location many times or not at all, so only its reports count for eviction.
-		return &proto.LocalExtent{
-			Path: cached.Path, Length: cached.Length, Packed: true, RecordOffset: cached.RecordOffset,
+// locateRecords implements ReadFilesRequest.locate for valid files. A client may use a location
+// many times, so only its reports count as reads.
+func (s *Server) locateRecords(q *proto.ReadFilesRequest) *proto.ReadFilesResponse {
+	response := &proto.ReadFilesResponse{Files: make([]*proto.FileData, len(q.Files))}
+	for i, file := range q.Files {
+		ref, _ := fetch.Ref(file)
+		cached, ok := s.locate(ref, 0, dfs.ReadType(q.ReadType))
+		if !ok || !cached.Packed {
+			response.Files[i] = &proto.FileData{Error: rpc.ErrorToProto(errNotCached)}
+			continue
 		}
+
+		found := &proto.FileData{Segment: cached.Path, RecordOffset: cached.RecordOffset}
+		if q.Neighbors && len(q.Files) == 1 {
+			if path, keys, offsets := s.c.Store.Neighbors(ref); path == cached.Path { // It may have moved.
+				found.NeighborKeys, found.NeighborOffsets = keys, offsets
+			}
+		}
+		response.Files[i] = found
 	}
+	return response
+}
+
+// localExtent answers one read of OpenLocal.
+func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType) *proto.LocalExtent {
+	ref, err := fetch.Ref(read.File)
+	if err != nil {
+		return &proto.LocalExtent{}
+	}
+
+	// A segment holds other users' files, so it must never get a descriptor token.
+	cached, ok := s.locate(ref, read.Offset, readType)
+	if !ok || cached.Packed {
+		return &proto.LocalExtent{}
+	}
+
+	s.noteRead(read.File, read.Offset)
 
 	// A lookup counts as a read of one page toward the block's hotness. That is enough to promote a
 	// file of a few pages, but too little for the blocks of a large file. Those blocks therefore
@@ -75,9 +96,7 @@ func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType, specu
 	if !promotedByReports(ref) {
 		s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
 	}
-	if !speculative {
-		s.c.Store.MarkRead(ref, read.Offset)
-	}
+	s.c.Store.MarkRead(ref, read.Offset)
 
 	extent := &proto.LocalExtent{
 		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
@@ -122,6 +141,7 @@ func (s *Server) ReportLocalReads(
 			continue
 		}
 
+		s.noteRead(f.File, f.Ranges[0].Offset)
 		s.traffic.files.Add(f.File, f.Bytes)
 		s.c.Store.CountRead(ref, f.Bytes, 0)
 		if ref.Length < dfs.PageSizeBytes && !s.c.Store.Has(ref, 0) {

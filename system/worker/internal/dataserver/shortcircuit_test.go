@@ -137,3 +137,17 @@ func testReadFilesCachedOnly(t *testing.T) {
 		}
 	}
 }
+
+// TestLocateManyLargeRecords checks that the limit on a reply's data does not apply to locations.
+func TestLocateManyLargeRecords(t *testing.T) { testenv.Virtual(t, testLocateManyLargeRecords) }
+
+func testLocateManyLargeRecords(t *testing.T) {
+	q := &proto.ReadFilesRequest{CachedOnly: true, Locate: true}
+	for i := range 64 {
+		q.Files = append(q.Files, file(uint64(i+1), mib/2))
+	}
+
+	if response, err := serve(t, 100*mib).server.ReadFiles(t.Context(), q); len(response.GetFiles()) != 64 {
+		t.Errorf("%d answers, error %v", len(response.GetFiles()), err)
+	}
+}

@@ -42,10 +42,11 @@ type Dialer struct {
 	conf *settings.Loader
 	h    host.Host
 
-	Transport  *transport.Transport // nil until SecureHost is called
-	client     *client.Client
-	servesFUSE bool // the client serves a FUSE mount
-	dataset    bool // the FUSE mount uses the read-only dataset profile
+	Transport *transport.Transport // nil until SecureHost is called
+	client    *client.Client
+	// metadataBytes is the size of the metadata cache of a client that serves a FUSE mount, and
+	// otherwise 0.
+	metadataBytes int64
 }
 
 // NewDialer returns a Dialer that reports errors on con. The caller must close it.
@@ -53,12 +54,11 @@ func NewDialer(con *console.Console, conf *settings.Loader, h host.Host) *Dialer
 	return &Dialer{con: con, conf: conf, h: h}
 }
 
-// ForFUSE configures the client for a FUSE mount, with or without the dataset profile. It must be
-// called before Connect.
-func (d *Dialer) ForFUSE(dataset bool) {
-	d.servesFUSE = true
-	d.dataset = dataset
-}
+// ForFUSE configures the client for a FUSE mount, with a metadata cache of the given size. It must
+// be called before Connect.
+func (d *Dialer) ForFUSE(metadataBytes int64) { d.metadataBytes = metadataBytes }
+
+func (d *Dialer) servesFUSE() bool { return d.metadataBytes > 0 }
 
 // Close closes the client, if there is one.
 func (d *Dialer) Close() {
@@ -101,19 +101,19 @@ func (d *Dialer) Connect() (*client.Client, error) {
 	hostname, _ := os.Hostname() // The name only labels sessions and locks, so it may be empty.
 	other, relaxed := wiring.Consistency(&c)
 
-	// A FUSE mount with the general profile ignores client.consistency. It caches metadata under
-	// leases, which only the leader grants.
-	relaxed = relaxed && (!d.servesFUSE || d.dataset)
+	// A FUSE mount ignores client.consistency. It caches metadata under leases, which only the
+	// leader grants.
+	relaxed = relaxed && !d.servesFUSE()
 	what := "cli"
 	linger := time.Duration(0)
-	if d.servesFUSE {
+	if d.servesFUSE() {
 		what, linger = "mount", rpc.DefaultLinger
 	}
 
 	locality := d.conf.Loaded.Config.Locality
 	cfg := wiring.ConfigureClient(&c, client.Config{
 		Masters: c.Masters, Identity: who, Name: "forebay " + what + " on " + hostname,
-		MetadataCache: d.servesFUSE && !relaxed, TrustListings: d.servesFUSE,
+		MetadataCache: d.servesFUSE(), MetadataCacheBytes: d.metadataBytes,
 		Machine: locality.Machine, Zone: locality.Zone,
 	})
 
@@ -132,7 +132,7 @@ func (d *Dialer) Identity(h host.Host, c config.Client) (id dfs.Identity, err er
 	switch own := d.Transport.Own(); {
 	case c.User != "":
 		return dfs.Identity{User: c.User, Groups: c.Groups}, nil
-	case d.Transport.UsesToken() && d.servesFUSE: // Only the masters know the owner of a token.
+	case d.Transport.UsesToken() && d.servesFUSE(): // Only the masters know the owner of a token.
 		masters := admin.NewMasters(h, c.Masters, c.Timeout)
 		defer masters.Close()
 		own, err = masters.WhoAmI(context.Background(), "")

@@ -130,7 +130,7 @@ A mounter can be older than the cluster, so it ignores configuration keys that i
 reads the file again for each new mount. If the file is invalid, it uses the last valid one.
 
 A volume may have these mount options, most of which are flags of 'forebay mount':
-  ro, noexec, acl, local-locks, profile=general|dataset, metadata-ttl=DURATION, staging-size=SIZE,
+  ro, noexec, acl, local-locks, profile=general|dataset, metadata-size=SIZE, staging-size=SIZE,
   passthrough=auto|off, passthrough-min-size=SIZE, read-type=TYPE, write-type=TYPE
 The options rw, nosuid, nodev, noatime and relatime have no effect.`,
 		Example: "  forebay csi mounter --certs certs/gateway/csi --kubelet-dir /var/lib/k0s/kubelet",

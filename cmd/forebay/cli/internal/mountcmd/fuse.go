@@ -3,6 +3,7 @@
 package mountcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,9 +65,10 @@ masters return or the application is terminated. With --soft, they time out inst
 
 --profile selects how the mount behaves:
   general   read and write, as on a local disk
-  dataset   read-only, for files that rarely change. The kernel reopens and rereads files
-            without contacting the cluster. Changes become visible within --metadata-ttl,
-            which should be longer than a training epoch.`
+  dataset   read-only. The kernel opens files without asking the FUSE daemon, which saves
+            a third of the cost of a small file. It learns of a change a few milliseconds
+            late, and large files get no passthrough. It is the default for a dataset
+            snapshot and for hf://, whose files cannot change.`
 
 const fuseMountExample = `  forebay mount s3://bucket/prefix ~/data
   forebay mount s3://bucket ~/data --background --read-only --sync never -O profile=research
@@ -75,7 +77,7 @@ const fuseMountExample = `  forebay mount s3://bucket/prefix ~/data
 
   # The namespace of a cluster
   forebay mount /mnt/forebay
-  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset --metadata-ttl 6h
+  forebay mount /mnt/imagenet --root /datasets/imagenet --profile dataset
   forebay mount /mnt/forebay --allow-other --staging-dir /ssd/staging --staging-size 200GiB
 
   # To use mount(8), install the helper and add a line like the second to /etc/fstab:
@@ -90,11 +92,11 @@ func Command(
 	con *console.Console, conf *settings.Loader, dialer *connection.Dialer, h host.Host, commandLine []string,
 ) *cobra.Command {
 	var o fuse.Options
-	var stagingSize, passthroughMinSize string
+	var stagingSize, metadataSize, passthroughMinSize string
 	var endpoint config.HTTP
 	var store storeFlags
 	root := "/"
-	profile := string(fuse.General)
+	profile := ""
 	passthrough := "auto"
 	restart := true
 	background := false
@@ -114,6 +116,11 @@ func Command(
 			}
 
 			o.StagingBytes, err = cmdline.OptionalSize("--staging-size", stagingSize)
+			if err != nil {
+				return err
+			}
+
+			o.MetadataBytes, err = cmdline.OptionalSize("--metadata-size", metadataSize)
 			if err != nil {
 				return err
 			}
@@ -204,9 +211,9 @@ func Command(
 	f.StringVar(&root, "root", root, "`directory` of the namespace to mount")
 	f.StringVar(&o.Source, "fsname", "", "`name` of the source in the mount table (default STORE, or forebay:ROOT)")
 	f.StringVar(&profile, "profile", profile,
-		"mount behavior: general (read-write) or dataset (read-only, cached for longer)")
-	f.DurationVar(&o.MetadataTTL, "metadata-ttl", 0,
-		"`time` for which the dataset profile caches names and attributes, 1s to 6h (default 1m)")
+		"general (read-write) or dataset (read-only, faster for small files) (default general; see above)")
+	f.StringVar(&metadataSize, "metadata-size", "",
+		"maximum `size` of the memory for known files, about 400 bytes each (default 1GiB)")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
 	f.BoolVar(&soft, "soft", false, "while no master responds, fail requests after client.timeout instead of waiting")
 	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
@@ -348,7 +355,8 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 		return dfs.Errorf(dfs.InvalidArgument, "mount", point, "--http-profiles needs an address: add --http")
 	}
 
-	dialer.ForFUSE(o.Profile == fuse.Dataset)
+	o.Profile = cmp.Or(o.Profile, fuse.DefaultProfile(o.Root))
+	dialer.ForFUSE(fuse.ClientMetadataBytes(o.MetadataBytes))
 	c, err := dialer.Connect()
 	if err != nil {
 		return err

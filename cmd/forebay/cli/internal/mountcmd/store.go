@@ -194,6 +194,10 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	o := &d.options
 	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
 	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Commit != ""
+	if store.Dir.Record.Commit != "" {
+		o.Profile = cmp.Or(o.Profile, fuse.Dataset)
+	}
+
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
 	store.SetLocalCheck(func() []string { return fuse.StagingProblems(o.StagingDir) })

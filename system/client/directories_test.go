@@ -24,7 +24,7 @@ func (c *cluster) asMount(user string) *client.Client {
 		},
 	})
 
-	fuseclient.For(cl).OnInvalidate(func(dfs.Path, bool) {})
+	fuseclient.For(cl).OnInvalidate(func(dfs.Path, fuseclient.Scope) {})
 	testenv.Until(c.t, "the client has a lease", func() bool {
 		_, err := cl.Stat(c.ctx, "/")
 		c.ok(err)
@@ -34,7 +34,7 @@ func (c *cluster) asMount(user string) *client.Client {
 }
 
 // knowsAbsent looks up missing names in dir, and reports whether one is eventually served from the
-// negative cache.
+// cache of absent names.
 func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 	c.t.Helper()
 	for i := range 2000 {
@@ -50,7 +50,7 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 }
 
 // TestNegativeCache checks that a name is visible immediately, however it is created. It also
-// checks that a client keeps its filter of the names in a directory when it adds a name itself.
+// checks that a new name leaves the other missing names cached.
 func TestNegativeCache(t *testing.T) { testenv.Virtual(t, testNegativeCache) }
 
 func testNegativeCache(t *testing.T) {
@@ -61,15 +61,15 @@ func testNegativeCache(t *testing.T) {
 		return err
 	}
 	for name, tt := range map[string]struct {
-		make   func(cl *client.Client, dir, spare dfs.Path) error
-		hinted bool
+		make func(cl *client.Client, dir, spare dfs.Path) error
+		kept bool
 	}{
 		"create": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new") }, true},
 		"mkdir":  {func(cl *client.Client, dir, _ dfs.Path) error { return cl.Mkdir(c.ctx, string(dir+"/new")) }, true},
 		"rename": {func(cl *client.Client, dir, spare dfs.Path) error {
 			return cl.Rename(c.ctx, string(spare+"/new"), string(dir+"/new"))
 		}, true},
-		"parents": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new/below") }, false},
+		"parents": {func(cl *client.Client, dir, _ dfs.Path) error { return create(cl, dir+"/new/below") }, true},
 		"the directory": {func(cl *client.Client, dir, spare dfs.Path) error {
 			return cl.Rename(c.ctx, string(spare), string(dir))
 		}, false},
@@ -104,21 +104,21 @@ func testNegativeCache(t *testing.T) {
 			}
 
 			// If the test machine stalls, the cache lease expires, and the client loses both the
-			// filter and the cached status of the new name. So a missing filter is an error only if
-			// that status is still cached.
-			if kept := free(dir + "/other"); kept != (own && tt.hinted) && (kept || free(dir+"/new")) {
-				t.Errorf("%s, own %t: unexpected filter state: kept = %t", name, own, kept)
+			// missing names and the status of the new one. So it is an error only if that status is
+			// still cached.
+			if kept := free(dir + "/other"); kept != tt.kept && (kept || free(dir+"/new")) {
+				t.Errorf("%s, own %t: other missing names are cached: %t", name, own, kept)
 			}
 		}
 	}
 }
 
-// TestNoFilterIsGiven checks that a client gets no negative-cache filter for a directory that it
-// may not read, and none that hides entries which were never listed from the under store. It also
+// TestAbsenceNeedsListing checks that a client caches no missing names of a directory that it
+// may not read, and hides no entries which were never listed from the under store. It also
 // checks that a lookup returns PermissionDenied after search permission is revoked.
-func TestNoFilterIsGiven(t *testing.T) { testenv.Virtual(t, testNoFilterIsGiven) }
+func TestAbsenceNeedsListing(t *testing.T) { testenv.Virtual(t, testAbsenceNeedsListing) }
 
-func testNoFilterIsGiven(t *testing.T) {
+func testAbsenceNeedsListing(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("ann")
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
@@ -133,12 +133,12 @@ func testNoFilterIsGiven(t *testing.T) {
 	}
 
 	if c.knowsAbsent(cl, "/blind") || !c.knowsAbsent(cl, "/open") {
-		t.Error("want a filter only for /open")
+		t.Error("want missing names cached only for /open")
 	}
 
 	c.knowsAbsent(cl, "/unlisted") // So many misses make the leader list the directory.
 	if _, err := cl.Stat(c.ctx, "/unlisted/inner"); err != nil {
-		t.Errorf("a filter hides an entry of the store: %v", err)
+		t.Errorf("the cache hides an entry of the store: %v", err)
 	}
 	if _, err := cl.Stat(c.ctx, "/open/."); dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("Stat of a non-canonical path = %v, want anything but NotFound", err)
@@ -169,7 +169,7 @@ func testConcurrentCreatesAreVisible(t *testing.T) {
 		all.Go(func() {
 			cl := clients[i%2]
 			for n := int64(1); n <= each; n++ {
-				// Miss often enough that the client requests the directory's name filter.
+				// Miss often enough that the client fetches the directory's page.
 				for look := range int64(4) {
 					if _, err := cl.Stat(c.ctx, string(file(i, n+look))); !dfs.IsKind(err, dfs.NotFound) {
 						t.Errorf("Stat before create = %v, want NotFound", err)
@@ -192,4 +192,48 @@ func testConcurrentCreatesAreVisible(t *testing.T) {
 		})
 	}
 	all.Wait()
+}
+
+// TestSharedPages checks that a page that the leader has encoded for many clients shows each change
+// of its entries, and is not shared with a user who may not see it.
+func TestSharedPages(t *testing.T) { testenv.Virtual(t, testSharedPages) }
+
+func testSharedPages(t *testing.T) {
+	c := newCluster(t, 0)
+	c.ok(c.client.Mkdir(c.ctx, "/d/sub", client.WithParents()))
+	ann := c.client.As(dfs.Identity{User: "ann"})
+
+	list := func(cl *client.Client) (text string) {
+		for s, err := range cl.List(c.ctx, "/d") {
+			if err != nil {
+				return dfs.KindOf(err).String()
+			}
+			text += fmt.Sprintln(s.Name, s.Mode, s.Links, s.ModTime.UnixNano(), s.Unreadable)
+		}
+		return text
+	}
+
+	chmod := func(path string, mode uint32) error {
+		return c.client.SetAttr(c.ctx, path, client.Attributes{Mode: &mode})
+	}
+	for i, change := range []func() error{
+		func() error { return c.client.Mkdir(c.ctx, "/d/new") },
+		func() error { return c.client.Mkdir(c.ctx, "/d/sub/below") },
+		func() error { return chmod("/d/new", 0o700) },
+		func() error { return c.client.Rename(c.ctx, "/d/new", "/moved") },
+		func() error { return chmod("/d", 0o744) },
+		func() error { return chmod("/d", 0o711) },
+	} {
+		before := list(ann)
+		if second, third := list(ann), list(ann); second != before || third != before {
+			t.Errorf("before change %d, the shared page differs from the first", i)
+		}
+
+		c.ok(change())
+		list(c.client)
+		list(c.client)
+		if list(ann) == before {
+			t.Errorf("change %d does not show in %q", i, before)
+		}
+	}
 }
