@@ -289,6 +289,9 @@ test-broadcast: ## Load one file on 8 real nodes with limited links, and on 1,00
 	$(INSTALL)/debian iproute2
 	$(SUITE) -p 1 -run '^(TestEightNodes|TestThousandNodes)$$' ./bench/internal/broadcast ./sim/cluster
 
+test-readers: ## Simulate 30,000 caching clients on 3,000 workers, who read a tree that is being written.
+	$(SUITE) -run '^TestThirtyThousandReaders$$' ./sim/cluster
+
 test-savings: ## Replay generated access logs on real clusters, and compare with the savings report.
 	$(SUITE) -parallel 4 $(call tagged,integration,./bench/savings)
 
