@@ -196,6 +196,14 @@ func (t *content) withoutHolder(ctx context.Context, index uint32, live *placeme
 		}
 	}
 
+	// A lost worker may have returned and registered since the block was located.
+	holders, _, err := t.holdersOf(ctx, index)
+	if err != nil {
+		return nil, err
+	} else if len(holders) > 0 {
+		return nil, t.holderUnavailable(index, holders)
+	}
+
 	remedy := "it was written without the under store, and no worker that the leader knows has it: start workers " +
 		"that are missing, or write the file again"
 	if len(lost) > 0 {

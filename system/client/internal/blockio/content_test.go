@@ -24,6 +24,7 @@ type blockWorld struct {
 	holders  map[uint32][]string // by block
 	status   *pb.FileStatus      // the file's current status; nil if it was removed
 	register string              // workers that are not yet registered
+	returned map[uint32][]string // if not nil, the holders after the first request
 	located  []*pb.LocateBlocks  // requests received
 }
 
@@ -41,6 +42,9 @@ func (w *blockWorld) script(_ context.Context, b *pb.OperationBatch) (*pb.Result
 		r := &pb.Result{}
 		for i := l.First; i < l.First+l.Count; i++ {
 			r.Blocks = append(r.Blocks, &pb.BlockLocations{Index: i, Workers: w.holders[i]})
+		}
+		if w.returned != nil {
+			w.holders = w.returned
 		}
 		return clienttest.Respond(r, nil)
 	case op.GetGetStatus() != nil:
@@ -86,6 +90,10 @@ func TestCandidates(t *testing.T) {
 		"registering": {
 			blockWorld{workers: "AB", status: now(2, dfs.NotPersisted), register: "B"}, "", dfs.Unavailable,
 			"still registering",
+		},
+		"holder returns meanwhile": {
+			blockWorld{workers: "AB", status: now(2, dfs.NotPersisted), returned: map[uint32][]string{1: {"B"}}},
+			"", dfs.Unavailable, "try again",
 		},
 		"lost with a worker": {
 			blockWorld{workers: "Ab", status: now(2, dfs.NotPersisted)}, "", dfs.DataLost, "start b:1 again",
