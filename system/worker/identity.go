@@ -44,7 +44,7 @@ func loadIdentity(h host.Host, dir string) (id dfs.WorkerID, lock *disk.Lock, er
 	id, err = readID(fs, fs.PathJoin(dir, idFile))
 	if errors.Is(err, os.ErrNotExist) {
 		id = dfs.WorkerID(fmt.Sprintf("worker-%016x", h.Rand().Uint64()))
-		err = writeID(fs, dir, id)
+		err = replaceSmallFile(fs, dir, idFile, []byte(id+"\n"))
 	}
 	if err != nil {
 		_ = lock.Close()
@@ -71,29 +71,4 @@ func readID(fs vfs.FS, path string) (dfs.WorkerID, error) {
 				"tier.id into it, or empty this directory and the tiers to start as a new worker", id)
 	}
 	return dfs.WorkerID(id), err
-}
-
-// writeID writes the worker ID atomically and durably.
-func writeID(fs vfs.FS, dir string, id dfs.WorkerID) error {
-	path := fs.PathJoin(dir, idFile)
-	f, err := fs.Create(path+".new", vfs.WriteCategoryUnspecified)
-	if err != nil {
-		return err
-	}
-
-	_, err = f.Write([]byte(id + "\n"))
-	if err == nil {
-		err = f.Sync()
-	}
-
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = fs.Rename(path+".new", path)
-	}
-	if err != nil {
-		return err
-	}
-	return disk.SyncDir(fs, dir)
 }

@@ -56,7 +56,11 @@ func writeRecord(fs vfs.FS, dir, name string, value any) error {
 	if err != nil {
 		return err
 	}
+	return replaceSmallFile(fs, dir, name, data)
+}
 
+// replaceSmallFile replaces a file of at most maxRecordBytes atomically and durably.
+func replaceSmallFile(fs vfs.FS, dir, name string, data []byte) error {
 	path := fs.PathJoin(dir, name)
 	if err := writeVerified(fs, path+".new", data); err != nil {
 		return err
