@@ -150,7 +150,8 @@ func (t *Table) GrantStatus(r Request, times bool) bool {
 }
 
 // GrantEntry grants a lease on the status of the entry name, or on its absence, and reports whether
-// the reply is covered. It may record the lease even if not. inPages reports whether GrantPage would now cover the name.
+// the reply is covered. It may record the lease even if not. inPages reports whether GrantPage
+// would now cover the name.
 func (t *Table) GrantEntry(r Request, name string, exists bool) (granted, inPages bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
