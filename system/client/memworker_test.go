@@ -45,25 +45,21 @@ type memWorker struct {
 	unreadable int64              // if positive, the offset of a byte whose chunk fails with Corrupted
 	stall      func()             // called before each read chunk; may block
 	hold       func(event string) // called without mu before each "write" and "commit"; may block
-	// here, if set, returns the extents for OpenLocal. It is called without mu.
-	here func(*pb.LocalRead) *pb.LocalExtent
+	// here, if set, returns the extent for OpenLocal. It is called without mu.
+	here func(*pb.OpenLocalRequest) *pb.OpenLocalResponse
 	// backing, if set, handles UpdateBackingFile.
 	backing func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
 }
 
 func (w *memWorker) OpenLocal(_ context.Context, q *pb.OpenLocalRequest) (*pb.OpenLocalResponse, error) {
-	here := func(*pb.LocalRead) *pb.LocalExtent { return &pb.LocalExtent{} }
+	here := func(*pb.OpenLocalRequest) *pb.OpenLocalResponse { return &pb.OpenLocalResponse{} }
 	w.with(func() {
 		if w.here != nil {
 			here = w.here
 		}
 	})
 
-	response := &pb.OpenLocalResponse{}
-	for _, read := range q.Reads {
-		response.Extents = append(response.Extents, here(read))
-	}
-	return response, nil
+	return here(q), nil
 }
 
 func (w *memWorker) UpdateBackingFile(
@@ -78,7 +74,7 @@ func (w *memWorker) UpdateBackingFile(
 	return response, nil
 }
 
-func (w *memWorker) setExtents(here func(*pb.LocalRead) *pb.LocalExtent) {
+func (w *memWorker) setExtents(here func(*pb.OpenLocalRequest) *pb.OpenLocalResponse) {
 	w.with(func() { w.here = here })
 }
 

@@ -55,7 +55,7 @@ func testVerifiedSet(t *testing.T) {
 	const size = 3<<20 + 5
 	clock := &diskClock{Real: host.NewReal()}
 	c, cl, _, data := localFile(t, clock, t.Context(), size, 2<<20)
-	path := c.workers[0].here(&pb.LocalRead{}).Path
+	path := c.workers[0].here(&pb.OpenLocalRequest{}).Path
 	verified := &fuseclient.VerifiedSet{}
 	f, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
 	if err != nil {
@@ -143,7 +143,7 @@ func testBackingFileRequests(t *testing.T) {
 		t.Error("a file without a known holder was adopted or acquired")
 	}
 
-	clock.setAge(t, c.workers[0].here(&pb.LocalRead{}).Path, settled)
+	clock.setAge(t, c.workers[0].here(&pb.OpenLocalRequest{}).Path, settled)
 	verifying, err := cl.Open(t.Context(), "/f", fuseclient.WithVerifiedSet(verified))
 	c.ok(err)
 	_, err = io.Copy(io.Discard, io.NewSectionReader(verifying, 0, 1<<20))

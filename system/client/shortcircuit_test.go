@@ -38,10 +38,10 @@ func localFile(
 		t.Fatal(err)
 	}
 
-	c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
+	c.workers[0].setExtents(func(q *pb.OpenLocalRequest) *pb.OpenLocalResponse {
 		from := int(q.Offset) / partBytes * partBytes
 		part := data[from:min(from+partBytes, size)]
-		got := &pb.LocalExtent{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: localChunk}
+		got := &pb.OpenLocalResponse{Path: path, Offset: int64(from), Length: int64(len(part)), ChunkBytes: localChunk}
 		for at := 0; at < len(part); at += localChunk {
 			got.Checksums = append(got.Checksums,
 				crc32.Checksum(part[at:min(at+localChunk, len(part))], crc32.MakeTable(crc32.Castagnoli)))
@@ -64,7 +64,7 @@ func testShortCircuitClose(t *testing.T) {
 	c, cl, f, data := localFile(t, host.NewReal(), t.Context(), 1<<20, 256<<10)
 	tell := c.workers[0].here
 	var asked atomic.Int32
-	c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
+	c.workers[0].setExtents(func(q *pb.OpenLocalRequest) *pb.OpenLocalResponse {
 		if asked.Add(1) == 2 {
 			if err := f.Close(); err != nil {
 				t.Error(err)
@@ -174,24 +174,24 @@ func TestShortCircuitInvalidExtents(t *testing.T) {
 func testShortCircuitInvalidExtents(t *testing.T) {
 	c, cl, _, data := localFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
 	tell := c.workers[0].here
-	for name, change := range map[string]func(*pb.LocalExtent){
-		"huge chunks":                  func(r *pb.LocalExtent) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
-		"no chunks":                    func(r *pb.LocalExtent) { r.ChunkBytes = 0 },
-		"too few checksums":            func(r *pb.LocalExtent) { r.Checksums = r.Checksums[1:] },
-		"starts after the read offset": func(r *pb.LocalExtent) { r.Offset += localChunk },
-		"unaligned offset":             func(r *pb.LocalExtent) { r.Offset += 5 },
-		"negative length":              func(r *pb.LocalExtent) { r.Length = -1 },
-		"maximum length":               func(r *pb.LocalExtent) { r.Length = 1<<63 - 1 },
-		"directory":                    func(r *pb.LocalExtent) { r.Path = filepath.Dir(r.Path) },
-		"missing file":                 func(r *pb.LocalExtent) { r.Path += "x" },
-		"more than there is": func(r *pb.LocalExtent) {
+	for name, change := range map[string]func(*pb.OpenLocalResponse){
+		"huge chunks":                  func(r *pb.OpenLocalResponse) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
+		"no chunks":                    func(r *pb.OpenLocalResponse) { r.ChunkBytes = 0 },
+		"too few checksums":            func(r *pb.OpenLocalResponse) { r.Checksums = r.Checksums[1:] },
+		"starts after the read offset": func(r *pb.OpenLocalResponse) { r.Offset += localChunk },
+		"unaligned offset":             func(r *pb.OpenLocalResponse) { r.Offset += 5 },
+		"negative length":              func(r *pb.OpenLocalResponse) { r.Length = -1 },
+		"maximum length":               func(r *pb.OpenLocalResponse) { r.Length = 1<<63 - 1 },
+		"directory":                    func(r *pb.OpenLocalResponse) { r.Path = filepath.Dir(r.Path) },
+		"missing file":                 func(r *pb.OpenLocalResponse) { r.Path += "x" },
+		"more than there is": func(r *pb.OpenLocalResponse) {
 			r.Length += localChunk
 			r.Checksums = append(r.Checksums, 1)
 		},
 	} {
 		var asked atomic.Bool
-		read := func(change func(*pb.LocalExtent)) {
-			c.workers[0].setExtents(func(q *pb.LocalRead) *pb.LocalExtent {
+		read := func(change func(*pb.OpenLocalResponse)) {
+			c.workers[0].setExtents(func(q *pb.OpenLocalRequest) *pb.OpenLocalResponse {
 				r := tell(q)
 				change(r)
 				asked.Store(true)
@@ -213,7 +213,7 @@ func testShortCircuitInvalidExtents(t *testing.T) {
 		// After a failed short-circuit read, the client skips OpenLocal for a while. Read until it
 		// uses short-circuit reads again.
 		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; {
-			read(func(*pb.LocalExtent) {})
+			read(func(*pb.OpenLocalResponse) {})
 		}
 
 		asked.Store(false)

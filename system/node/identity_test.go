@@ -211,7 +211,7 @@ func testWipedMaster(t *testing.T) {
 	ref := &proto.FileRef{Inode: uint64(status.ID), Version: status.Version, Length: 3, BlockSize: status.BlockSize}
 	_, _, err = data.Download(&proto.ReadRequest{File: ref, Length: 3}, true)
 	s.wantError(err, oldID, newID)
-	_, err = data.Stub.OpenLocal(s.brief(), &proto.OpenLocalRequest{Reads: []*proto.LocalRead{{File: ref}}})
+	_, err = data.Stub.OpenLocal(s.brief(), &proto.OpenLocalRequest{File: ref})
 	s.wantError(rpc.FromStatus(err), oldID, newID)
 	_, err = data.Upload(&proto.WriteHeader{File: ref}, 0, []byte("new"), 3, true, nil)
 	s.wantError(err, oldID, newID)

@@ -76,10 +76,8 @@ func (h *readerHost) count(
 			h.lookups.Add(int64(min(len(f.Segment), 1)))
 		}
 	case *proto.OpenLocalResponse:
-		for _, e := range response.Extents {
-			if filepath.Ext(e.Path) == ".pack" {
-				h.segmentExtents.Add(1)
-			}
+		if filepath.Ext(response.Path) == ".pack" {
+			h.segmentExtents.Add(1)
 		}
 	}
 	return err

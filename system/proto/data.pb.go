@@ -2608,10 +2608,12 @@ func (x *CheckResponse) GetDifferentPages() int64 {
 	return 0
 }
 
+// OpenLocalRequest selects the cached extent that contains an offset.
 type OpenLocalRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Reads         []*LocalRead           `protobuf:"bytes,1,rep,name=reads,proto3" json:"reads,omitempty"` // at most 256
-	ReadType      ReadType               `protobuf:"varint,2,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
+	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
+	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
+	ReadType      ReadType               `protobuf:"varint,3,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2646,11 +2648,18 @@ func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
 	return file_forebay_v1_data_proto_rawDescGZIP(), []int{37}
 }
 
-func (x *OpenLocalRequest) GetReads() []*LocalRead {
+func (x *OpenLocalRequest) GetFile() *FileRef {
 	if x != nil {
-		return x.Reads
+		return x.File
 	}
 	return nil
+}
+
+func (x *OpenLocalRequest) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
 }
 
 func (x *OpenLocalRequest) GetReadType() ReadType {
@@ -2660,107 +2669,9 @@ func (x *OpenLocalRequest) GetReadType() ReadType {
 	return ReadType_READ_TYPE_CACHE
 }
 
-// LocalRead selects the cached extent that contains an offset.
-type LocalRead struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
-	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *LocalRead) Reset() {
-	*x = LocalRead{}
-	mi := &file_forebay_v1_data_proto_msgTypes[38]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *LocalRead) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*LocalRead) ProtoMessage() {}
-
-func (x *LocalRead) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[38]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use LocalRead.ProtoReflect.Descriptor instead.
-func (*LocalRead) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38}
-}
-
-func (x *LocalRead) GetFile() *FileRef {
-	if x != nil {
-		return x.File
-	}
-	return nil
-}
-
-func (x *LocalRead) GetOffset() int64 {
-	if x != nil {
-		return x.Offset
-	}
-	return 0
-}
-
+// OpenLocalResponse is a contiguous cached part of a file version. The worker may move or evict it
+// at any time, so the client must verify every chunk, and fall back to Read on a mismatch.
 type OpenLocalResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// In request order. The list is cut short if it would hold more than 65,536 checksums.
-	Extents       []*LocalExtent `protobuf:"bytes,1,rep,name=extents,proto3" json:"extents,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *OpenLocalResponse) Reset() {
-	*x = OpenLocalResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[39]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *OpenLocalResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*OpenLocalResponse) ProtoMessage() {}
-
-func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[39]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
-func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39}
-}
-
-func (x *OpenLocalResponse) GetExtents() []*LocalExtent {
-	if x != nil {
-		return x.Extents
-	}
-	return nil
-}
-
-// LocalExtent is a contiguous cached part of a file version. The worker may move or evict it at any
-// time, so the client must verify every chunk, and fall back to Read on a mismatch.
-type LocalExtent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The cache file, in which each byte is at the same offset as in the original file. It is empty
 	// if the data is not cached, or is packed; see ReadFilesRequest.locate.
@@ -2776,21 +2687,21 @@ type LocalExtent struct {
 	sizeCache       protoimpl.SizeCache
 }
 
-func (x *LocalExtent) Reset() {
-	*x = LocalExtent{}
-	mi := &file_forebay_v1_data_proto_msgTypes[40]
+func (x *OpenLocalResponse) Reset() {
+	*x = OpenLocalResponse{}
+	mi := &file_forebay_v1_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *LocalExtent) String() string {
+func (x *OpenLocalResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*LocalExtent) ProtoMessage() {}
+func (*OpenLocalResponse) ProtoMessage() {}
 
-func (x *LocalExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[40]
+func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2801,47 +2712,47 @@ func (x *LocalExtent) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use LocalExtent.ProtoReflect.Descriptor instead.
-func (*LocalExtent) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{40}
+// Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
+func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38}
 }
 
-func (x *LocalExtent) GetPath() string {
+func (x *OpenLocalResponse) GetPath() string {
 	if x != nil {
 		return x.Path
 	}
 	return ""
 }
 
-func (x *LocalExtent) GetOffset() int64 {
+func (x *OpenLocalResponse) GetOffset() int64 {
 	if x != nil {
 		return x.Offset
 	}
 	return 0
 }
 
-func (x *LocalExtent) GetLength() int64 {
+func (x *OpenLocalResponse) GetLength() int64 {
 	if x != nil {
 		return x.Length
 	}
 	return 0
 }
 
-func (x *LocalExtent) GetChunkBytes() int64 {
+func (x *OpenLocalResponse) GetChunkBytes() int64 {
 	if x != nil {
 		return x.ChunkBytes
 	}
 	return 0
 }
 
-func (x *LocalExtent) GetChecksums() []uint32 {
+func (x *OpenLocalResponse) GetChecksums() []uint32 {
 	if x != nil {
 		return x.Checksums
 	}
 	return nil
 }
 
-func (x *LocalExtent) GetDescriptorToken() []byte {
+func (x *OpenLocalResponse) GetDescriptorToken() []byte {
 	if x != nil {
 		return x.DescriptorToken
 	}
@@ -2858,7 +2769,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[41]
+	mi := &file_forebay_v1_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2870,7 +2781,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[41]
+	mi := &file_forebay_v1_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2883,7 +2794,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{41}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -2915,7 +2826,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_forebay_v1_data_proto_msgTypes[42]
+	mi := &file_forebay_v1_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2927,7 +2838,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[42]
+	mi := &file_forebay_v1_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2940,7 +2851,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{42}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -2989,7 +2900,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[43]
+	mi := &file_forebay_v1_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +2912,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[43]
+	mi := &file_forebay_v1_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +2925,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{43}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
@@ -3034,7 +2945,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[44]
+	mi := &file_forebay_v1_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3046,7 +2957,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[44]
+	mi := &file_forebay_v1_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3059,7 +2970,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{44}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -3086,7 +2997,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[45]
+	mi := &file_forebay_v1_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3009,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[45]
+	mi := &file_forebay_v1_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +3022,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{45}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -3138,7 +3049,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[46]
+	mi := &file_forebay_v1_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3150,7 +3061,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[46]
+	mi := &file_forebay_v1_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3163,7 +3074,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{46}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -3192,7 +3103,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_forebay_v1_data_proto_msgTypes[47]
+	mi := &file_forebay_v1_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3204,7 +3115,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[47]
+	mi := &file_forebay_v1_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3217,7 +3128,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{47}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -3257,7 +3168,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[48]
+	mi := &file_forebay_v1_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3180,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[48]
+	mi := &file_forebay_v1_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3193,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{48}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -3302,7 +3213,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_forebay_v1_data_proto_msgTypes[49]
+	mi := &file_forebay_v1_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3314,7 +3225,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[49]
+	mi := &file_forebay_v1_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3327,7 +3238,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{49}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -3358,7 +3269,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[50]
+	mi := &file_forebay_v1_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3370,7 +3281,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[50]
+	mi := &file_forebay_v1_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3383,7 +3294,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{50}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -3424,7 +3335,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_forebay_v1_data_proto_msgTypes[51]
+	mi := &file_forebay_v1_data_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3436,7 +3347,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[51]
+	mi := &file_forebay_v1_data_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3449,7 +3360,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{51}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -3475,7 +3386,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[52]
+	mi := &file_forebay_v1_data_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3398,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[52]
+	mi := &file_forebay_v1_data_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3411,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{52}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -3522,7 +3433,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[53]
+	mi := &file_forebay_v1_data_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3534,7 +3445,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[53]
+	mi := &file_forebay_v1_data_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3547,7 +3458,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{53}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -3588,7 +3499,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[54]
+	mi := &file_forebay_v1_data_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3600,7 +3511,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[54]
+	mi := &file_forebay_v1_data_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3613,7 +3524,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{54}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -3643,7 +3554,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_forebay_v1_data_proto_msgTypes[55]
+	mi := &file_forebay_v1_data_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3655,7 +3566,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[55]
+	mi := &file_forebay_v1_data_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3668,7 +3579,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{55}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3718,7 +3629,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[56]
+	mi := &file_forebay_v1_data_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3730,7 +3641,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[56]
+	mi := &file_forebay_v1_data_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3784,7 +3695,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[57]
+	mi := &file_forebay_v1_data_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3707,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[57]
+	mi := &file_forebay_v1_data_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3836,7 +3747,7 @@ type FreeFilesRequest_File struct {
 
 func (x *FreeFilesRequest_File) Reset() {
 	*x = FreeFilesRequest_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[58]
+	mi := &file_forebay_v1_data_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +3759,7 @@ func (x *FreeFilesRequest_File) String() string {
 func (*FreeFilesRequest_File) ProtoMessage() {}
 
 func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[58]
+	mi := &file_forebay_v1_data_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4082,16 +3993,12 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12*\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12%\n" +
 	"\x0ecompared_bytes\x18\x05 \x01(\x03R\rcomparedBytes\x12'\n" +
-	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\"r\n" +
-	"\x10OpenLocalRequest\x12+\n" +
-	"\x05reads\x18\x01 \x03(\v2\x15.forebay.v1.LocalReadR\x05reads\x121\n" +
-	"\tread_type\x18\x02 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"L\n" +
-	"\tLocalRead\x12'\n" +
+	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\"\x86\x01\n" +
+	"\x10OpenLocalRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
-	"\x06offset\x18\x02 \x01(\x03R\x06offset\"F\n" +
-	"\x11OpenLocalResponse\x121\n" +
-	"\aextents\x18\x01 \x03(\v2\x17.forebay.v1.LocalExtentR\aextents\"\xbb\x01\n" +
-	"\vLocalExtent\x12\x12\n" +
+	"\x06offset\x18\x02 \x01(\x03R\x06offset\x121\n" +
+	"\tread_type\x18\x03 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"\xc1\x01\n" +
+	"\x11OpenLocalResponse\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x1f\n" +
@@ -4203,7 +4110,7 @@ func file_forebay_v1_data_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_forebay_v1_data_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_forebay_v1_data_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
 var file_forebay_v1_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -4245,42 +4152,40 @@ var file_forebay_v1_data_proto_goTypes = []any{
 	(*CheckRequest)(nil),              // 37: forebay.v1.CheckRequest
 	(*CheckResponse)(nil),             // 38: forebay.v1.CheckResponse
 	(*OpenLocalRequest)(nil),          // 39: forebay.v1.OpenLocalRequest
-	(*LocalRead)(nil),                 // 40: forebay.v1.LocalRead
-	(*OpenLocalResponse)(nil),         // 41: forebay.v1.OpenLocalResponse
-	(*LocalExtent)(nil),               // 42: forebay.v1.LocalExtent
-	(*ReportLocalReadsRequest)(nil),   // 43: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 44: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 45: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 46: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 47: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 48: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 49: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 50: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 51: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 52: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 53: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 54: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 55: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 56: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 57: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 58: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 59: forebay.v1.FindBlocksResponse.File
-	(*FreeFilesRequest_File)(nil),     // 60: forebay.v1.FreeFilesRequest.File
-	(*Cluster)(nil),                   // 61: forebay.v1.Cluster
-	(ReadType)(0),                     // 62: forebay.v1.ReadType
-	(*Error)(nil),                     // 63: forebay.v1.Error
-	(WriteType)(0),                    // 64: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 65: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 66: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 67: forebay.v1.Diagnostics
+	(*OpenLocalResponse)(nil),         // 40: forebay.v1.OpenLocalResponse
+	(*ReportLocalReadsRequest)(nil),   // 41: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 42: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 43: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 44: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 45: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 46: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 47: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 48: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 49: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 50: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 51: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 52: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 53: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 54: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 55: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 56: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 57: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 58: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 59: forebay.v1.Cluster
+	(ReadType)(0),                     // 60: forebay.v1.ReadType
+	(*Error)(nil),                     // 61: forebay.v1.Error
+	(WriteType)(0),                    // 62: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 63: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 64: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 65: forebay.v1.Diagnostics
 }
 var file_forebay_v1_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	61, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	59, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	11, // 3: forebay.v1.FileRef.snapshot:type_name -> forebay.v1.SnapshotRef
 	10, // 4: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	62, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	60, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	14, // 7: forebay.v1.ReadRequest.reader:type_name -> forebay.v1.Reader
 	15, // 8: forebay.v1.ReadResponse.relay:type_name -> forebay.v1.Relay
@@ -4289,89 +4194,87 @@ var file_forebay_v1_data_proto_depIdxs = []int32{
 	21, // 11: forebay.v1.OfferBlocksRequest.blocks:type_name -> forebay.v1.OfferedBlock
 	10, // 12: forebay.v1.OfferedBlock.file:type_name -> forebay.v1.FileRef
 	13, // 13: forebay.v1.OfferedBlock.ranges:type_name -> forebay.v1.Range
-	51, // 14: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
+	49, // 14: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
 	10, // 15: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	62, // 16: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	60, // 16: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
 	14, // 17: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
 	25, // 18: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	63, // 19: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	61, // 19: forebay.v1.FileData.error:type_name -> forebay.v1.Error
 	15, // 20: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
 	27, // 21: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
 	28, // 22: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
 	10, // 23: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	64, // 24: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	62, // 24: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
 	10, // 25: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
 	10, // 26: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
 	32, // 27: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	63, // 28: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	58, // 29: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	59, // 30: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	60, // 31: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	61, // 28: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	56, // 29: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	57, // 30: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	58, // 31: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
 	10, // 32: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	65, // 33: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	40, // 34: forebay.v1.OpenLocalRequest.reads:type_name -> forebay.v1.LocalRead
-	62, // 35: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	10, // 36: forebay.v1.LocalRead.file:type_name -> forebay.v1.FileRef
-	42, // 37: forebay.v1.OpenLocalResponse.extents:type_name -> forebay.v1.LocalExtent
-	44, // 38: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 39: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	62, // 40: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	13, // 41: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 42: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 43: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	49, // 44: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 45: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 46: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	51, // 47: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	63, // 48: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	53, // 49: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 50: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	57, // 51: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	12, // 52: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	23, // 53: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 54: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
-	18, // 55: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
-	20, // 56: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
-	26, // 57: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	30, // 58: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	33, // 59: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	35, // 60: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
-	37, // 61: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	55, // 62: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	39, // 63: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	43, // 64: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	46, // 65: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	48, // 66: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	52, // 67: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 68: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 69: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 70: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	66, // 71: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	16, // 72: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	24, // 73: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	16, // 74: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
-	19, // 75: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
-	22, // 76: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
-	29, // 77: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	31, // 78: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	34, // 79: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	36, // 80: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	38, // 81: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	56, // 82: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	41, // 83: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	45, // 84: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	47, // 85: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	50, // 86: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	54, // 87: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 88: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 89: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 90: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	67, // 91: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	72, // [72:92] is the sub-list for method output_type
-	52, // [52:72] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	63, // 33: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	10, // 34: forebay.v1.OpenLocalRequest.file:type_name -> forebay.v1.FileRef
+	60, // 35: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	42, // 36: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 37: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	60, // 38: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	13, // 39: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 40: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 41: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	47, // 42: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 43: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 44: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	49, // 45: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	61, // 46: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	51, // 47: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 48: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	55, // 49: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	12, // 50: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	23, // 51: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 52: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
+	18, // 53: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
+	20, // 54: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
+	26, // 55: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	30, // 56: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	33, // 57: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	35, // 58: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	37, // 59: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	53, // 60: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	39, // 61: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	41, // 62: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	44, // 63: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	46, // 64: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	50, // 65: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 66: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 67: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 68: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	64, // 69: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	16, // 70: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	24, // 71: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	16, // 72: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
+	19, // 73: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
+	22, // 74: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
+	29, // 75: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	31, // 76: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	34, // 77: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	36, // 78: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	38, // 79: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	54, // 80: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	40, // 81: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	43, // 82: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	45, // 83: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	48, // 84: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	52, // 85: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 86: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 87: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 88: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	65, // 89: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	70, // [70:90] is the sub-list for method output_type
+	50, // [50:70] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_data_proto_init() }
@@ -4387,7 +4290,7 @@ func file_forebay_v1_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_data_proto_rawDesc), len(file_forebay_v1_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   59,
+			NumMessages:   57,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

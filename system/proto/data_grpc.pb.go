@@ -77,7 +77,7 @@ type DataClient interface {
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
 	ListUnderStore(ctx context.Context, in *ListUnderStoreRequest, opts ...grpc.CallOption) (*ListUnderStoreResponse, error)
-	// OpenLocal returns the locations of cached data on the worker's disks, so that a client on the
+	// OpenLocal returns the location of cached data on the worker's disks, so that a client on the
 	// same machine can read it directly (a short-circuit read).
 	OpenLocal(ctx context.Context, in *OpenLocalRequest, opts ...grpc.CallOption) (*OpenLocalResponse, error)
 	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
@@ -373,7 +373,7 @@ type DataServer interface {
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
 	ListUnderStore(context.Context, *ListUnderStoreRequest) (*ListUnderStoreResponse, error)
-	// OpenLocal returns the locations of cached data on the worker's disks, so that a client on the
+	// OpenLocal returns the location of cached data on the worker's disks, so that a client on the
 	// same machine can read it directly (a short-circuit read).
 	OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error)
 	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The

@@ -273,8 +273,6 @@ func FileRefs(request any) []*proto.FileRef {
 		return []*proto.FileRef{m.GetFile()}
 	case *proto.ReadFilesRequest:
 		return append([]*proto.FileRef{}, m.Files...)
-	case *proto.OpenLocalRequest:
-		return refsOf(m.Reads)
 	case *proto.ReportLocalReadsRequest:
 		return refsOf(m.Files)
 	case *proto.PrefetchRequest:

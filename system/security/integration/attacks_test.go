@@ -210,8 +210,7 @@ func TestUserAgainstWorkers(t *testing.T) {
 		} {
 			f.refused("read "+what, "Data/Read", func() error { return f.read(worker, ref) })
 			f.refused("open a cache file "+what, "Data/OpenLocal", func() error {
-				return failure(worker.OpenLocal(ctx,
-					&pb.OpenLocalRequest{Reads: []*pb.LocalRead{{File: public}, {File: ref}}}))
+				return failure(worker.OpenLocal(ctx, &pb.OpenLocalRequest{File: ref}))
 			})
 			_, err := f.execute(f.dial(h, f.masters[0]), &pb.OperationBatch{}, &pb.Operation{
 				Kind: &pb.Operation_RenewTokens{RenewTokens: &pb.RenewTokens{Reads: []*pb.FileRef{ref}}},

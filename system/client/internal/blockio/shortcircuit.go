@@ -76,7 +76,7 @@ type localExtent struct {
 }
 
 // plausible reports whether an extent's offset, length and checksums are consistent.
-func plausible(e *pb.LocalExtent) bool {
+func plausible(e *pb.OpenLocalResponse) bool {
 	return e.ChunkBytes > 0 && e.ChunkBytes <= maxLocalChunk && e.Offset%e.ChunkBytes == 0 &&
 		int64(len(e.Checksums)) == (e.Length+e.ChunkBytes-1)/e.ChunkBytes
 }
@@ -251,14 +251,13 @@ func (t *content) openLocal(ctx context.Context, address string, readType dfs.Re
 	inner, cancel := t.c.core.Host.WithTimeout(ctx, localTimeout)
 	defer cancel()
 
-	response, err := stub.OpenLocal(inner, &pb.OpenLocalRequest{
-		Reads: []*pb.LocalRead{{File: t.fileRef(), Offset: offset}}, ReadType: pb.ReadType(readType),
+	extent, err := stub.OpenLocal(inner, &pb.OpenLocalRequest{
+		File: t.fileRef(), Offset: offset, ReadType: pb.ReadType(readType),
 	})
-	if err != nil || len(response.Extents) != 1 {
+	if err != nil {
 		return nil
 	}
 
-	extent := response.Extents[0]
 	if extent.Path == "" || offset < extent.Offset || offset >= extent.Offset+extent.Length || !plausible(extent) {
 		return nil
 	}

@@ -12,31 +12,40 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
-// Bounds of one OpenLocal call.
-const (
-	maxLocalReads = 256 // looking up this many files takes less than a millisecond
-	// maxLocalChecksums limits the checksums in the response. The first extent is returned even if
-	// it has more.
-	maxLocalChecksums = 1 << 16
-)
-
 // OpenLocal implements proto.DataServer. For a read that is invalid or not cached, it returns an
 // empty extent. The client then falls back to the Read RPC, which reports any error.
 func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto.OpenLocalResponse, error) {
-	if err := checkBatchSize("open local", len(q.Reads), maxLocalReads); err != nil {
-		return nil, rpc.ToStatus(err)
+	ref, err := fetch.Ref(q.File)
+	if err != nil {
+		return &proto.OpenLocalResponse{}, nil
 	}
 
-	response, checksums := &proto.OpenLocalResponse{}, 0
-	for i, read := range q.Reads {
-		extent := s.localExtent(read, dfs.ReadType(q.ReadType))
-		checksums += len(extent.Checksums)
-		if i > 0 && checksums > maxLocalChecksums {
-			break
-		}
-		response.Extents = append(response.Extents, extent)
+	readType := dfs.ReadType(q.ReadType)
+
+	// A segment holds other users' files, so it must never get a descriptor token.
+	cached, ok := s.locate(ref, q.Offset, readType)
+	if !ok || cached.Packed {
+		return &proto.OpenLocalResponse{}, nil
 	}
-	return response, nil
+
+	s.noteRead(q.File, q.Offset)
+
+	// A lookup counts as a read of one page toward the block's hotness. That is enough to promote a
+	// file of a few pages, but too little for the blocks of a large file. Those blocks therefore
+	// stay together on one tier, which passthrough requires.
+	if !promotedByReports(ref) {
+		s.c.Fetcher.RecordHit(ref, readType, q.Offset, min(cached.Length, dfs.PageSizeBytes))
+	}
+	s.c.Store.MarkRead(ref, q.Offset)
+
+	extent := &proto.OpenLocalResponse{
+		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
+		ChunkBytes: blockstore.ChunkBytes, Checksums: cached.Checksums,
+	}
+	if s.c.FDServer != nil {
+		extent.DescriptorToken = s.c.FDServer.Token(cached.Path)
+	}
+	return extent, nil
 }
 
 // locate returns the cached extent that contains the given offset of a file, for a short-circuit
@@ -73,39 +82,6 @@ func (s *Server) locateRecords(q *proto.ReadFilesRequest) *proto.ReadFilesRespon
 		response.Files[i] = found
 	}
 	return response
-}
-
-// localExtent answers one read of OpenLocal.
-func (s *Server) localExtent(read *proto.LocalRead, readType dfs.ReadType) *proto.LocalExtent {
-	ref, err := fetch.Ref(read.File)
-	if err != nil {
-		return &proto.LocalExtent{}
-	}
-
-	// A segment holds other users' files, so it must never get a descriptor token.
-	cached, ok := s.locate(ref, read.Offset, readType)
-	if !ok || cached.Packed {
-		return &proto.LocalExtent{}
-	}
-
-	s.noteRead(read.File, read.Offset)
-
-	// A lookup counts as a read of one page toward the block's hotness. That is enough to promote a
-	// file of a few pages, but too little for the blocks of a large file. Those blocks therefore
-	// stay together on one tier, which passthrough requires.
-	if !promotedByReports(ref) {
-		s.c.Fetcher.RecordHit(ref, readType, read.Offset, min(cached.Length, dfs.PageSizeBytes))
-	}
-	s.c.Store.MarkRead(ref, read.Offset)
-
-	extent := &proto.LocalExtent{
-		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
-		ChunkBytes: blockstore.ChunkBytes, Checksums: cached.Checksums,
-	}
-	if s.c.FDServer != nil {
-		extent.DescriptorToken = s.c.FDServer.Token(cached.Path)
-	}
-	return extent
 }
 
 // promotedByReports reports whether a file's hotness comes from ReportLocalReads instead of

@@ -15,43 +15,29 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
-// TestOpenLocalBatch checks that extents come in request order, that uncached or invalid reads do
-// not affect the others, and that the sizes of the request and the response are bounded.
-func TestOpenLocalBatch(t *testing.T) { testenv.Virtual(t, testOpenLocalBatch) }
+// TestOpenLocal checks that a cached file has an extent, and that a missing or invalid one has none.
+func TestOpenLocal(t *testing.T) { testenv.Virtual(t, testOpenLocal) }
 
-func testOpenLocalBatch(t *testing.T) {
+func testOpenLocal(t *testing.T) {
 	c := start(t, 100*mib)
-	cached := func(inode uint64, length int64) *proto.LocalRead {
-		ref := file(inode, length)
-		header := &proto.WriteHeader{File: ref, WriteType: proto.WriteType(dfs.WriteMustCache)}
-		cache := func(m *proto.WriteRequest) { m.Cache = true }
-		if _, err := c.upload(header, random(length), 1<<20, true, cache); err != nil {
-			t.Fatal(err)
-		}
-		return &proto.LocalRead{File: ref}
+	cached := file(1, 200_000)
+	header := &proto.WriteHeader{File: cached, WriteType: proto.WriteType(dfs.WriteMustCache)}
+	cache := func(m *proto.WriteRequest) { m.Cache = true }
+	if _, err := c.upload(header, random(cached.Length), 1<<20, true, cache); err != nil {
+		t.Fatal(err)
 	}
 
-	open := func(reads ...*proto.LocalRead) ([]*proto.LocalExtent, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		defer cancel()
-		response, err := c.client.Stub.OpenLocal(ctx, &proto.OpenLocalRequest{Reads: reads})
-		return response.GetExtents(), rpc.FromStatus(err)
+	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	defer cancel()
+
+	got, err := c.client.Stub.OpenLocal(ctx, &proto.OpenLocalRequest{File: cached})
+	if err != nil || got.Length != cached.Length || len(got.Checksums) != 4 {
+		t.Errorf("a cached file: %v, %v", got, err)
 	}
 
-	got, err := open(cached(1, 100_000), &proto.LocalRead{File: file(9, 5)}, &proto.LocalRead{}, cached(2, 200_000))
-	if err != nil || len(got) != 4 || got[0].Length != 100_000 || got[1].Path != "" || got[2].Path != "" ||
-		got[3].Length != 200_000 || len(got[3].Checksums) != 4 {
-		t.Errorf("%v, %v", got, err)
-	}
-
-	large := []*proto.LocalRead{cached(3, 32*mib)} // 512 checksums
-	if got, err := open(slices.Repeat(large, 256)...); err != nil || len(got) != 128 {
-		t.Errorf("got %d extents of 512 checksums each, want 128: %v", len(got), err)
-	}
-
-	for _, n := range []int{0, 257} {
-		if _, err := open(slices.Repeat(large, n)...); !dfs.IsKind(err, dfs.InvalidArgument) {
-			t.Errorf("a batch of %d reads: %v, want InvalidArgument", n, err)
+	for _, ref := range []*proto.FileRef{file(9, 5), nil} {
+		if got, err := c.client.Stub.OpenLocal(ctx, &proto.OpenLocalRequest{File: ref}); err != nil || got.Path != "" {
+			t.Errorf("file %v: %v, %v; want an empty extent", ref, got, err)
 		}
 	}
 }
