@@ -138,14 +138,13 @@ func (t *content) candidates(ctx context.Context, index uint32) ([]*Worker, erro
 	return found, err
 }
 
-// holderUnavailable returns the error for a block whose holders are all missing from the cached
-// worker list. Either the list or the block's locations may be out of date, so it invalidates both
-// and returns a retryable error.
+// holderUnavailable returns the error for a block whose locations and the cached worker list
+// disagree. Either may be out of date, so it invalidates both and returns a retryable error.
 func (t *content) holderUnavailable(index uint32, holders []dfs.WorkerID) error {
 	t.forget(index)
 	t.c.core.workers.invalidate()
 	return dfs.Errorf(dfs.Unavailable, "read", string(t.status.Path),
-		"block %d is held by %v, which is not live: try again in a moment", index, holders)
+		"block %d is held by %v, which has just left or rejoined the cluster: try again in a moment", index, holders)
 }
 
 // fetchers returns the workers that should fetch a block from the under store, best first. Workers

@@ -80,7 +80,7 @@ func TestCandidates(t *testing.T) {
 			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b", "A"}}}, "A", 0, "",
 		},
 		"only holder is not live": {
-			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b"}}}, "", dfs.Unavailable, "not live",
+			blockWorld{workers: "Ab", holders: map[uint32][]string{1: {"b"}}}, "", dfs.Unavailable, "left or rejoined",
 		},
 		"replaced": {
 			blockWorld{workers: "AB", status: now(3, dfs.NotPersisted)}, "", dfs.Stale, "open the file again",
