@@ -49,11 +49,11 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 	return false
 }
 
-// TestNegativeCache checks that a name is visible immediately, however it is created. It also
+// TestAbsentNames checks that a name is visible immediately, however it is created. It also
 // checks that a new name leaves the other missing names cached.
-func TestNegativeCache(t *testing.T) { testenv.Virtual(t, testNegativeCache) }
+func TestAbsentNames(t *testing.T) { testenv.Virtual(t, testAbsentNames) }
 
-func testNegativeCache(t *testing.T) {
+func testAbsentNames(t *testing.T) {
 	c := newCluster(t, 0)
 	cl := c.asMount("root")
 	create := func(cl *client.Client, p dfs.Path) error {
@@ -86,7 +86,7 @@ func testNegativeCache(t *testing.T) {
 			c.ok(cl.Mkdir(c.ctx, string(dir), client.WithParents()))
 			c.ok(create(by, spare+"/new"))
 			if !c.knowsAbsent(cl, dir) {
-				t.Fatalf("%s: the negative cache is never used", name)
+				t.Fatalf("%s: the absence of a name is never cached", name)
 			}
 			if own {
 				by = cl
@@ -150,7 +150,7 @@ func testAbsenceNeedsListing(t *testing.T) {
 	}
 }
 
-// TestConcurrentCreatesAreVisible checks that clients with negative caches see each other's
+// TestConcurrentCreatesAreVisible checks that clients that cache absent names see each other's
 // completed creates.
 func TestConcurrentCreatesAreVisible(t *testing.T) {
 	testenv.Virtual(t, testConcurrentCreatesAreVisible)

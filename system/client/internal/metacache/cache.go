@@ -24,7 +24,7 @@ import (
 
 const maxIdentities = 16 // for one directory
 
-var probeNegativeHit = host.NewProbe("a negative cache hit")
+var probeAbsentHit = host.NewProbe("a cache hit for an absent name")
 
 // Cache is the metadata cache of one client. It keeps separate statuses for each identity, and
 // maintains these invariants:
@@ -81,7 +81,7 @@ func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.
 		s.c.Counters.MetadataCacheMisses.Add(1)
 		return s.ask(ctx, c, path)
 	case !cached.HasStatus():
-		probeNegativeHit.Reached(s.c.Host)
+		probeAbsentHit.Reached(s.c.Host)
 		return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
 	}
 	return cached.StatusAt(path), nil
