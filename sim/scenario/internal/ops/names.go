@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
@@ -37,7 +38,9 @@ func sharedNames(ctx context.Context, u *user.User) error {
 		return changeName(ctx, u, u.Rand.IntN(namesPerUser))
 	case n < 14:
 		return u.Client.SetAttr(ctx, string(namesDir.Parent()), client.Attributes{Mode: new(0o755 | uint32(n%2)<<4)})
-	case n < 40:
+	case n < 20:
+		return pollNames(ctx, u)
+	case n < 46:
 		for _, err := range u.Client.List(ctx, string(namesDir)) {
 			if err != nil {
 				return err
@@ -46,9 +49,26 @@ func sharedNames(ctx context.Context, u *user.User) error {
 	}
 
 	return repeat(namesPerUser, func(int) error {
-		return lookUpName(ctx, u, u.Rand.IntN(min(u.Run.Spec.Clients, 8)), u.Rand.IntN(namesPerUser))
+		return lookUpName(ctx, u, u.Rand.IntN(owners(u)), u.Rand.IntN(namesPerUser))
 	})
 }
+
+// pollNames looks up all names for a few seconds, and gives up on a lookup that is slow.
+// Unlike a user that waits for the leader, it keeps using its cache when it has been cut off.
+func pollNames(ctx context.Context, u *user.User) error {
+	const rounds, interval, patience = 25, 100 * time.Millisecond, 5 * time.Millisecond
+	return repeat(rounds, func(int) error {
+		for i := range owners(u) * namesPerUser {
+			brief, cancel := u.Node.WithTimeout(ctx, patience)
+			_ = lookUpName(brief, u, i/namesPerUser, i%namesPerUser) // The other lookups check for errors.
+			cancel()
+		}
+		return u.Node.Sleep(ctx, interval)
+	})
+}
+
+// owners returns the number of users whose names are looked up.
+func owners(u *user.User) int { return min(u.Run.Spec.Clients, 8) }
 
 func repeat(count int, step func(i int) error) error {
 	for i := range count {

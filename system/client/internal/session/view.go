@@ -65,8 +65,13 @@ func (c *View) DataClient(address string) (pb.DataClient, error) {
 // Followers is the consistency level for follower reads. Other levels are values of pb.Consistency.
 const Followers = -1
 
-// WithConsistency returns a new View whose reads have the given level.
+// WithConsistency returns a View whose reads have the given level. Cached statuses belong to a
+// View, so that is c if it has the level already.
 func (c *View) WithConsistency(level int) *View {
+	if level == c.Consistency() {
+		return c
+	}
+
 	view := c.As(c.who)
 	if level == Followers {
 		view.anyMaster = &rpc.Caller{Identity: view.ReadCaller.Identity, AnyMaster: true}
