@@ -156,6 +156,28 @@ func TestDatasetFollowsLeases(t *testing.T) {
 	})
 }
 
+// TestListingsFollowStore checks that a listing shows what another program has changed in a store
+// whose sync interval is over.
+func TestListingsFollowStore(t *testing.T) {
+	store := t.TempDir()
+	c := cluster(t)
+	ok(t, os.Mkdir(store+"/d", 0o755),
+		admin.For(c).Mount(t.Context(), admin.Mount{Path: "/set", URI: "file://" + store, SyncInterval: 0}))
+
+	for _, profile := range []Profile{General, Dataset} {
+		m := mounted(t, c, Options{Root: "/set", Profile: profile})
+		for i := range 3 {
+			name := fmt.Sprint(profile, i)
+			ok(t, os.WriteFile(store+"/d/"+name, nil, 0o644))
+			entries, err := os.ReadDir(m.point + "/d")
+			if err != nil || len(entries) != 1 || entries[0].Name() != name {
+				t.Errorf("%v: the listing is %v, want only %s: %v", profile, entries, name, err)
+			}
+			ok(t, os.Remove(store+"/d/"+name))
+		}
+	}
+}
+
 // TestMetadataIsBounded checks that a mount makes the kernel forget the files beyond its limit, and
 // that only open files have more state than their nodes.
 func TestMetadataIsBounded(t *testing.T) {

@@ -41,7 +41,8 @@ func (fs *FS) refuses(caller fuse.Caller, s *dfs.FileStatus) bool {
 	return fs.Callers.HasLost(caller, s, identity.Read)
 }
 
-// OpenDir implements fuse.RawFileSystem. The kernel may have the listing from another user.
+// OpenDir implements fuse.RawFileSystem. In a dataset snapshot, the kernel may have the listing
+// from another user.
 func (fs *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	if n := fs.Inodes.Get(in.NodeId); n != nil {
 		if s := fs.Inodes.Status(n).Status(); s != nil && fs.Callers.HasLost(in.Caller, s, identity.Read) {

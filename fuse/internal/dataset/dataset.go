@@ -37,7 +37,7 @@ type FS struct {
 // New returns a dataset file system.
 func New(cfg metadata.Config) *FS {
 	fs := &FS{readers: make(map[*inode.Node]*client.File)}
-	fs.FS = metadata.New(cfg, fs, metadata.Caching{KeepListings: true, ChecksEachUse: fs.checksEachUse})
+	fs.FS = metadata.New(cfg, fs, metadata.Caching{ChecksEachUse: fs.checksEachUse})
 	return fs
 }
 

@@ -74,7 +74,7 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 
 	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
 	out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID)
-	if n.InSnapshot() || (fs.caching.KeepListings && !fs.Inodes.IsVirtual(n)) {
+	if n.InSnapshot() { // The kernel's cached listings have no timeout, so they suit no other directory.
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return fuse.OK

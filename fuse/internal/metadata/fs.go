@@ -73,8 +73,6 @@ type Caching struct {
 	// If Revalidate is set, the file system checks before each use of a directory that no other
 	// client has replaced it. It also refetches ACLs on each use.
 	Revalidate bool
-	// KeepListings lets the kernel cache listings across opens.
-	KeepListings bool
 	// ChecksEachUse, if not nil, selects the entries whose attributes the kernel must not cache.
 	ChecksEachUse func(*dfs.FileStatus) bool
 }

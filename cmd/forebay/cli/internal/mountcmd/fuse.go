@@ -66,7 +66,7 @@ masters return or the application is terminated. With --soft, they time out inst
 --profile selects how the mount behaves:
   general   read and write, as on a local disk
   dataset   read-only. The kernel opens files without asking the FUSE daemon, which saves
-            a third of the cost of a small file. It learns of a change a few milliseconds
+            a third of the cost of a small file. It can learn of a change up to two seconds
             late, and large files get no passthrough. It is the default for a dataset
             snapshot and for hf://, whose files cannot change.`
 
