@@ -84,16 +84,6 @@ func (l *loop) find(id uint64) (*running, fuse.InHeader) {
 	return nil, fuse.InHeader{}
 }
 
-// interruptsDirectRequest reports whether a request is an INTERRUPT that needs no reply. go-fuse
-// does not know the direct requests, and would have the kernel repeat their interrupts endlessly.
-func (l *loop) interruptsDirectRequest(opcode uint32, request []byte) bool {
-	if opcode != opInterrupt || len(request) < sizeOf[fuse.InterruptIn]() {
-		return false
-	}
-	_, header := l.find(as[fuse.InterruptIn](request).Unique)
-	return slices.Contains(directOpcodes, header.Opcode)
-}
-
 // shouldAbandon reports whether the caller of an interrupted request should get EINTR now. A change
 // is abandoned only for a caller that cannot repeat it.
 func (l *loop) shouldAbandon(h fuse.InHeader) bool {

@@ -1,5 +1,5 @@
 // Package server owns a FUSE connection to the kernel. It mounts or resumes the connection, reads
-// requests, writes replies and sends notifications. go-fuse decodes most requests and dispatches
+// requests, writes replies and sends notifications. go-fuse decodes the requests and dispatches
 // them to a file system.
 package server
 
@@ -175,8 +175,7 @@ func (c *Conn) Serve(log *slog.Logger, requests *metrics.Requests, done func()) 
 	protocol.HandleRequest([][]byte{init.message()}, [][]byte{make([]byte, shortBytes)})
 
 	go func() {
-		d := &dispatcher{fs: c.fs, other: protocol.HandleRequest, log: log}
-		l := newLoop(raw, d.handle, log, func() { close(c.disconnected) })
+		l := newLoop(raw, protocol.HandleRequest, log, func() { close(c.disconnected) })
 		l.requests = requests
 		l.fs = c.fs
 		l.mayHang = c.MayHang

@@ -391,7 +391,7 @@ func (l *loop) reply(r *reader, header *fuse.InHeader, request []byte, start tim
 	}
 
 	finished = time.Now()
-	if n > 0 && !l.interruptsDirectRequest(opcode, request) {
+	if n > 0 {
 		// ENOENT means that the request was interrupted or has been answered.
 		err := r.device.send(reply[:n])
 		if err != nil && !errors.Is(err, syscall.ENOENT) && !errors.Is(err, syscall.ENODEV) {
