@@ -348,6 +348,7 @@ func imageNetFigures(r *harness.Result) []plot.Figure {
 	rates := append(epochs(rate),
 		labeled(r, "S3 direct, sample", "sample", "S3 direct", readers, rate),
 		labeled(r, fmt.Sprintf("S3 direct, %g readers, sample", more), "sample", "S3 direct", more, rate),
+		labeled(r, "FUSE floor, cold, sample", "sample", floorSystem, readers, rate),
 		labeled(r, "local disk, cold, sample", "sample", "local disk", readers, rate))
 	prices := append(epochs("store_price_usd"),
 		labeled(r, "S3 direct, extrapolated", "sample", "S3 direct", readers, "extrapolated_epoch_usd"))
