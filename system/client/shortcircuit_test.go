@@ -175,15 +175,15 @@ func testShortCircuitInvalidExtents(t *testing.T) {
 	c, cl, _, data := localFile(t, host.NewReal(), t.Context(), 300_000, 1<<20)
 	tell := c.workers[0].here
 	for name, change := range map[string]func(*pb.OpenLocalResponse){
-		"huge chunks":                  func(r *pb.OpenLocalResponse) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
-		"no chunks":                    func(r *pb.OpenLocalResponse) { r.ChunkBytes = 0 },
-		"too few checksums":            func(r *pb.OpenLocalResponse) { r.Checksums = r.Checksums[1:] },
-		"starts after the read offset": func(r *pb.OpenLocalResponse) { r.Offset += localChunk },
-		"unaligned offset":             func(r *pb.OpenLocalResponse) { r.Offset += 5 },
-		"negative length":              func(r *pb.OpenLocalResponse) { r.Length = -1 },
-		"maximum length":               func(r *pb.OpenLocalResponse) { r.Length = 1<<63 - 1 },
-		"directory":                    func(r *pb.OpenLocalResponse) { r.Path = filepath.Dir(r.Path) },
-		"missing file":                 func(r *pb.OpenLocalResponse) { r.Path += "x" },
+		"huge chunks":       func(r *pb.OpenLocalResponse) { r.ChunkBytes, r.Checksums = 1<<60, r.Checksums[:1] },
+		"no chunks":         func(r *pb.OpenLocalResponse) { r.ChunkBytes = 0 },
+		"too few checksums": func(r *pb.OpenLocalResponse) { r.Checksums = r.Checksums[1:] },
+		"starts too late":   func(r *pb.OpenLocalResponse) { r.Offset += localChunk },
+		"unaligned offset":  func(r *pb.OpenLocalResponse) { r.Offset += 5 },
+		"negative length":   func(r *pb.OpenLocalResponse) { r.Length = -1 },
+		"maximum length":    func(r *pb.OpenLocalResponse) { r.Length = 1<<63 - 1 },
+		"directory":         func(r *pb.OpenLocalResponse) { r.Path = filepath.Dir(r.Path) },
+		"missing file":      func(r *pb.OpenLocalResponse) { r.Path += "x" },
 		"more than there is": func(r *pb.OpenLocalResponse) {
 			r.Length += localChunk
 			r.Checksums = append(r.Checksums, 1)

@@ -56,10 +56,10 @@ func sharedNames(ctx context.Context, u *user.User) error {
 // pollNames looks up all names for a few seconds, and gives up on a lookup that is slow.
 // Unlike a user that waits for the leader, it keeps using its cache when it has been cut off.
 func pollNames(ctx context.Context, u *user.User) error {
-	const rounds, interval, patience = 25, 100 * time.Millisecond, 5 * time.Millisecond
+	const rounds, interval, timeout = 25, 100 * time.Millisecond, 5 * time.Millisecond
 	return repeat(rounds, func(int) error {
 		for i := range owners(u) * namesPerUser {
-			brief, cancel := u.Node.WithTimeout(ctx, patience)
+			brief, cancel := u.Node.WithTimeout(ctx, timeout)
 			_ = lookUpName(brief, u, i/namesPerUser, i%namesPerUser) // The other lookups check for errors.
 			cancel()
 		}

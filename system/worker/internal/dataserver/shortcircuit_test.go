@@ -15,7 +15,7 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
-// TestOpenLocal checks that a cached file has an extent, and that a missing or invalid one has none.
+// TestOpenLocal checks that a cached file has an extent, and a missing or invalid one has none.
 func TestOpenLocal(t *testing.T) { testenv.Virtual(t, testOpenLocal) }
 
 func testOpenLocal(t *testing.T) {
