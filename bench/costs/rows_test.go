@@ -62,8 +62,12 @@ func readAndEvict(fs fileSystem, name string, sizeBytes int) error {
 	return errors.Join(fs.read(name, sizeBytes), fs.evict(name))
 }
 
+// The sizes of one call. A read must fit the mount's readahead window, because only some versions
+// of Linux enlarge their requests for a larger one.
+const readBytes, writeBytes = 256 << 10, 1 << 20
+
 // zeros is the content of all files, and buffer receives what is read.
-var zeros, buffer = make([]byte, longerBytes), make([]byte, 1<<20)
+var zeros, buffer = make([]byte, longerBytes), make([]byte, readBytes)
 
 // newDirectory stores a new directory with files of the given sizes, has the leader load it, and
 // returns the paths of the files.
@@ -148,8 +152,8 @@ func readAll(f io.ReadCloser, sizeBytes int) (err error) {
 
 // writeAll writes and closes a file.
 func writeAll(f io.WriteCloser, sizeBytes int) (err error) {
-	for done := 0; done < sizeBytes && err == nil; done += len(buffer) {
-		_, err = f.Write(zeros[:min(len(buffer), sizeBytes-done)])
+	for done := 0; done < sizeBytes && err == nil; done += writeBytes {
+		_, err = f.Write(zeros[:min(writeBytes, sizeBytes-done)])
 	}
 	return errors.Join(err, f.Close())
 }
