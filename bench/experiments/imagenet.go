@@ -25,7 +25,7 @@ type imageNetScenario struct {
 	Latency     time.Duration `yaml:"latency"`
 	Readers     int           `yaml:"readers"`
 	// DirectSample and LocalSample are the numbers of files that are read from the bucket and from
-	// the local disk. The floor reads as many as the local disk.
+	// the local disk.
 	DirectSample int `yaml:"directSample"`
 	LocalSample  int `yaml:"localSample"`
 }
@@ -189,13 +189,13 @@ func (r imageNetRun) local(ctx context.Context) error {
 	return nil
 }
 
-// floor reads a sample through the simplest possible FUSE daemon. As in an epoch after a listing,
-// the kernel knows the names, and the data is on the disk.
+// floor reads one epoch through the simplest possible FUSE daemon. As in an epoch after a listing,
+// the kernel knows the names, and the data is on the disk. A sample would fit in memory, and spare
+// the kernel the work of reclaiming it.
 func (r imageNetRun) floor(ctx context.Context) error {
-	order := r.shuffled(r.LocalSample)
-	var keys []string
-	for _, i := range order {
-		keys = append(keys, r.set.Name(i))
+	keys := make([]string, r.Files)
+	for i := range keys {
+		keys[i] = r.set.Name(i)
 	}
 
 	in, err := r.bed.StartFloor(ctx, keys, func(key string) []byte {
@@ -209,21 +209,22 @@ func (r imageNetRun) floor(ctx context.Context) error {
 	if err := r.dropCaches(); err != nil {
 		return err
 	}
-	for _, key := range keys {
-		if _, err := os.Stat(filepath.Join(in.Path, key)); err != nil {
-			return err
-		}
+
+	lookUp := func(_ context.Context, i int) error {
+		_, err := os.Stat(filepath.Join(in.Path, keys[i]))
+		return err
+	}
+	if _, err := r.measure(ctx, in, phase{"floor lookups", r.Files, r.Files, batchThreads, lookUp}); err != nil {
+		return err
 	}
 
-	r.rng.Shuffle(len(order), func(i, j int) { order[i], order[j] = order[j], order[i] })
-	m, err := r.readFiles(ctx, in, floorSystem, r.Readers, order)
+	m, err := r.readFiles(ctx, in, floorSystem, r.Readers, r.shuffled(r.Files))
 	if err != nil {
 		return err
 	}
 
-	m["files"] = float64(len(order))
-	addCostPerFile(m, len(order))
-	r.record("sample", floorSystem, float64(r.Readers), m)
+	addCostPerFile(m, r.Files)
+	r.record("epoch", floorSystem, 1, m)
 	return nil
 }
 
@@ -346,9 +347,9 @@ func imageNetFigures(r *harness.Result) []plot.Figure {
 	const rate = "files_per_s"
 	more := moreReaders * readers
 	rates := append(epochs(rate),
+		labeled(r, floorSystem, "epoch", floorSystem, 1, rate),
 		labeled(r, "S3 direct, sample", "sample", "S3 direct", readers, rate),
 		labeled(r, fmt.Sprintf("S3 direct, %g readers, sample", more), "sample", "S3 direct", more, rate),
-		labeled(r, "FUSE floor, cold, sample", "sample", floorSystem, readers, rate),
 		labeled(r, "local disk, cold, sample", "sample", "local disk", readers, rate))
 	prices := append(epochs("store_price_usd"),
 		labeled(r, "S3 direct, extrapolated", "sample", "S3 direct", readers, "extrapolated_epoch_usd"))
