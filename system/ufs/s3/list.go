@@ -3,8 +3,11 @@ package s3
 import (
 	"cmp"
 	"context"
+	"io"
 	"net/http"
+	"net/url"
 	"slices"
+	"strings"
 
 	"github.com/minio/minio-go/v7"
 
@@ -13,23 +16,44 @@ import (
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-// contextTransport attaches a context to requests, for minio-go calls that take none
-// (Core.ListObjectsV2).
-type contextTransport struct {
-	ctx  context.Context
-	base http.RoundTripper
+// maxListingBytes is far more than a page of 1,000 keys needs.
+const maxListingBytes = 64 << 20
+
+// listTransport sends the request of Core.ListObjectsV2, which takes no context. It takes the
+// objects out of the response if it can; see cutContents.
+type listTransport struct {
+	ctx     context.Context
+	base    http.RoundTripper
+	objects []objectstore.Object
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t contextTransport) RoundTrip(r *http.Request) (*http.Response, error) {
-	return t.base.RoundTrip(r.WithContext(t.ctx))
+func (t *listTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	response, err := t.base.RoundTrip(r.WithContext(t.ctx))
+	if err != nil || response.StatusCode != http.StatusOK {
+		return response, err
+	}
+
+	var body strings.Builder
+	body.Grow(int(min(max(response.ContentLength, 0), maxListingBytes)))
+	_, err = io.Copy(&body, io.LimitReader(response.Body, maxListingBytes))
+	_ = response.Body.Close()
+	if err != nil {
+		return nil, err
+	}
+
+	var rest string
+	t.objects, rest = cutContents(body.String())
+	response.Body = io.NopCloser(strings.NewReader(rest))
+	return response, nil
 }
 
 // List sends one ListObjectsV2 request. It creates a client for the request, which is cheap because
 // the connections are shared.
 func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstore.Page, err error) {
 	options, delimiter := b.options, ""
-	options.Transport = contextTransport{ctx, options.Transport}
+	transport := &listTransport{ctx: ctx, base: options.Transport}
+	options.Transport = transport
 	core, err := minio.NewCore(b.endpoint, &options)
 	if err != nil {
 		return page, err
@@ -51,6 +75,14 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 
 	if result.IsTruncated {
 		page.Next = result.NextContinuationToken
+	}
+
+	page.Objects = transport.objects
+	for i := 0; i < len(page.Objects) && result.EncodingType == "url"; i++ {
+		page.Objects[i].Key, err = url.QueryUnescape(page.Objects[i].Key)
+		if err != nil {
+			return page, err
+		}
 	}
 
 	for _, o := range result.Contents {
