@@ -189,10 +189,11 @@ func TestEpochsAreRevalidatedInBulk(t *testing.T) {
 			d.wantRequests(fmt.Sprint(c, " idle"), 0)
 
 			index := d.m.state.AppliedIndex()
+			began := d.h.Now()
 			d.read(len(d.paths), 0)
 			d.wantRequests(fmt.Sprint(c, " later"), c.later)
-			if now := d.m.state.AppliedIndex(); now != index {
-				t.Errorf("%v: unchanged listings wrote %d journal entries", c, now-index)
+			if now := d.m.state.AppliedIndex(); now > index+uint64(d.h.Now().Sub(began)/scanInterval) {
+				t.Errorf("%v: unchanged listings wrote %d journal entries besides their times", c, now-index)
 			}
 		})
 	}

@@ -201,6 +201,7 @@ func (m *Master) startBackgroundWork(l *leader) {
 	l.Every("decommission", scanInterval, l.decommissioner.Scan)
 	l.Every("thaw-mounts", scanInterval, l.jobs.ThawMounts)
 	l.Every("log-accesses", scanInterval, l.accesses.Flush)
+	l.Every("save-sync-times", scanInterval, func() { l.executor.Stores.Syncer.SaveTimes(l.Ctx) })
 	l.Every("rotate-keys", rotationInterval, func() {
 		_ = m.authority.RotateIfDue(l.Ctx, l.Evaluator) // It fails only if the epoch is ending.
 	})

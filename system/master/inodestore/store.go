@@ -180,6 +180,8 @@ const (
 	TableQuota Table = 'Q'
 	// TableListing maps directory ID -> the key up to which an unfinished listing has loaded it.
 	TableListing Table = 'L'
+	// TableSyncTime maps directory ID -> when its entries last matched the under store.
+	TableSyncTime Table = 'y'
 	// TableGateway maps kind ‖ key -> a gateway's record, and 0 ‖ kind -> the number of such
 	// records.
 	TableGateway Table = 'G'

@@ -65,8 +65,8 @@ const (
 	maxMoves     = 65_536  // at this number, all times are forgotten
 )
 
-// Times records when parts of the namespace last matched their under stores. It is not journaled,
-// so everything is due at a new leader. It is safe for concurrent use.
+// Times records when parts of the namespace last matched their under stores. A new leader has only
+// the times of directory listings, which it reads on demand (saved.go). It is safe for concurrent use.
 type Times struct {
 	h      host.Host
 	mounts func() *mounttable.Table
@@ -74,6 +74,7 @@ type Times struct {
 	mu       sync.Mutex
 	entries  flow.RecentMap[dfs.Path, time.Time]
 	listings flow.RecentMap[Target, listingTime]
+	unsaved  map[dfs.Path]bool      // the directories whose listings have changed since SaveTimes
 	moves    map[dfs.Path]time.Time // earlier times at or below these paths describe other entries
 	reset    time.Time              // syncs that began earlier are not recorded
 }
@@ -88,7 +89,7 @@ type listingTime struct {
 // newTimes returns Times in which everything is due.
 func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
 	return &Times{
-		h: h, mounts: mounts, moves: map[dfs.Path]time.Time{},
+		h: h, mounts: mounts, moves: map[dfs.Path]time.Time{}, unsaved: map[dfs.Path]bool{},
 		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
 		listings: flow.RecentMap[Target, listingTime]{Limit: maxSyncTimes},
 	}
@@ -215,7 +216,14 @@ func (t *Times) MarkSynced(target Target, began time.Time) {
 	}
 
 	l.began, l.took = began, now.Sub(began)
+	t.putListingLocked(target, l)
+}
+
+func (t *Times) putListingLocked(target Target, l listingTime) {
 	t.listings.Put(target, l)
+	if target.Scope == Children && len(t.unsaved) < maxUnsaved {
+		t.unsaved[target.Path] = true
+	}
 }
 
 // markChanged records that a sync has found a difference in dir, which ends the growth of the
@@ -228,7 +236,7 @@ func (t *Times) markChanged(dir dfs.Path) {
 	restart := func(target Target) {
 		if l := t.listings.Get(target); !l.began.IsZero() {
 			l.unchangedSince = now
-			t.listings.Put(target, l)
+			t.putListingLocked(target, l)
 		}
 	}
 

@@ -105,7 +105,12 @@ func (t *treeSync) attempt(ctx context.Context, lock bool) (err error) {
 		defer a.unlock()
 	}
 
-	a.watch, err = t.s.e.Watch(ctx)
+	var only dfs.InodeID
+	if root, _, _, _ := t.s.m.Peek(t.root); root != nil && t.shallow {
+		only = root.ID
+	}
+
+	a.watch, err = t.s.e.Watch(ctx, only)
 	if err != nil {
 		return err
 	}

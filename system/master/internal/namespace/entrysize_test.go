@@ -136,7 +136,7 @@ func testSyncLargeInodes(t *testing.T) {
 		t.Fatalf("%d changes: %v", changed, err)
 	}
 
-	watch, err := l.e.Watch(background)
+	watch, err := l.e.Watch(background, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -542,6 +542,7 @@ func checkRecords(t *testing.T, m *StateMachine) {
 		},
 		inodestore.TableDirs:       func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
 		inodestore.TableUsage:      func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
+		inodestore.TableSyncTime:   func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
 		inodestore.TableQuota:      func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() },
 		inodestore.TableListing:    func(n *inodestore.Inode, _ []byte) bool { return n.IsDir() && !n.Loaded },
 		inodestore.TableLock:       func(n *inodestore.Inode, _ []byte) bool { return !n.IsDir() },

@@ -157,9 +157,11 @@ func (t *txn) drop(n *inodestore.Inode) {
 		t.deleteRecord(inodestore.TableDirs, key)
 		t.deleteRecord(inodestore.TableDirTimes, key)
 		t.deleteRecord(inodestore.TableUnmappable, key)
+		t.deleteRecord(inodestore.TableSyncTime, key)
 		if !n.Loaded {
 			t.deleteRecord(inodestore.TableListing, key)
 		}
+
 		t.subdirs(n.Parent, -1)
 		t.e.view.absent.drop(n.ID)
 		return

@@ -104,7 +104,7 @@ func dump(t testing.TB, m *StateMachine) string {
 		inodestore.TablePersist, inodestore.TableOpenWrite, inodestore.TablePurgeQueue, inodestore.TableIntent,
 		inodestore.TableReplicas, inodestore.TableJob, inodestore.TableLock, inodestore.TableAccess,
 		inodestore.TableDirs, inodestore.TableUsage,
-		inodestore.TableQuota, inodestore.TableListing, inodestore.TablePin,
+		inodestore.TableQuota, inodestore.TableListing, inodestore.TableSyncTime, inodestore.TablePin,
 	} {
 		if err := m.store.Records(table, nil, nil, func(k, v []byte) bool {
 			fmt.Fprintf(&b, "%c %x=%x\n", table, k, v)

@@ -22,6 +22,7 @@ const maxWatched = 256_000
 // entries concerned. Evaluator.mu guards the fields.
 type Watch struct {
 	e       *Evaluator
+	only    dfs.InodeID // if not 0, written covers only this directory
 	written map[cachelease.Dentry]bool
 	// locked has the paths that were locked in order to change the under store, with the value
 	// true, and their ancestors. Such a change can be visible in the store for a while and then
@@ -31,10 +32,12 @@ type Watch struct {
 	overflow bool
 }
 
-// Watch starts a Watch, and waits until all earlier changes are applied. The caller must close it.
-func (e *Evaluator) Watch(ctx context.Context) (*Watch, error) {
+// Watch starts a Watch, and waits until all earlier changes are applied. If only is not 0,
+// the listing covers just that directory. The caller must close the Watch.
+func (e *Evaluator) Watch(ctx context.Context, only dfs.InodeID) (*Watch, error) {
 	w := &Watch{
-		e: e, written: map[cachelease.Dentry]bool{}, locked: map[dfs.Path]bool{}, unloaded: map[dfs.InodeID]bool{},
+		e: e, only: only,
+		written: map[cachelease.Dentry]bool{}, locked: map[dfs.Path]bool{}, unloaded: map[dfs.InodeID]bool{},
 	}
 
 	e.mu.Lock()
@@ -74,11 +77,14 @@ func (w *Watch) hasRoom() bool {
 // noteEffects records the entries that a transaction writes.
 func (w *Watch) noteEffects(effects []effect) {
 	for i := range effects {
-		if e := &effects[i]; (e.kind == effectPutInode || e.kind == effectDeleteInode) && w.hasRoom() {
+		e := &effects[i]
+		if (e.kind == effectPutInode || e.kind == effectDeleteInode) && w.covers(e.dentry().Parent) && w.hasRoom() {
 			w.written[e.dentry()] = true
 		}
 	}
 }
+
+func (w *Watch) covers(dir dfs.InodeID) bool { return w.only == 0 || w.only == dir }
 
 // noteLock records the paths of a lock, unless the lock's holder only reads the under store.
 func (w *Watch) noteLock(lock *PathLock) {
@@ -109,7 +115,7 @@ func (w *Watch) outdated(dir dfs.Path) bool {
 // changed reports whether the listing of one entry of the directory parent, at dir, may be
 // outdated.
 func (w *Watch) changed(parent dfs.InodeID, dir dfs.Path, name string) bool {
-	if w.overflow || w.written[cachelease.Dentry{Parent: parent, Name: name}] {
+	if w.overflow || !w.covers(parent) || w.written[cachelease.Dentry{Parent: parent, Name: name}] {
 		return true
 	}
 	if _, below := w.locked[dir]; !below {

@@ -259,8 +259,14 @@ func (b *batch) serveReads() {
 		pending cachelease.Invalidations
 	}
 
+	type listing struct {
+		metasync.Query
+		miss bool
+	}
+
 	var rest []unfinished
 	var expiring []metasync.Query
+	var listings []listing
 	for some := range slices.Chunk(b.reads, readsInView) {
 		_ = b.State.View(func(r inodestore.Reader) error {
 			v := b.newView(r, &b.req)
@@ -269,6 +275,10 @@ func (b *batch) serveReads() {
 				if v.expiring != nil {
 					expiring = append(expiring, *v.expiring)
 				}
+				if v.listing != nil {
+					listings = append(listings, listing{*v.listing, v.sync != nil})
+				}
+
 				if b.Coherence.Table.Invalidating() && b.consistency == proto.Consistency_LINEARIZABLE {
 					rest = append(rest, unfinished{i, v.sync, b.Coherence.Pending(r, v.reveals)})
 				} else if v.sync != nil {
@@ -281,6 +291,9 @@ func (b *batch) serveReads() {
 
 	for _, q := range expiring {
 		b.Stores.RefreshAhead(q)
+	}
+	for _, l := range listings {
+		b.Stores.ListAhead(l.Query, l.miss)
 	}
 
 	for _, u := range rest {

@@ -239,6 +239,9 @@ func (x *Executor) AnswerQueries(queries []*proto.FreshnessQuery) []bool {
 		if fresh[i] && validity.Expiring() {
 			x.Stores.RefreshAhead(q)
 		}
+		if fresh[i] && q.Children { // Otherwise the client asks the leader itself.
+			x.Stores.ListAhead(q, false)
+		}
 	}
 	return fresh
 }

@@ -31,6 +31,7 @@ type view struct {
 	// expiring if it soon will be.
 	sync     *syncRequest
 	expiring *metasync.Query
+	listing  *metasync.Query // set for the first page of a directory in an under store
 	// A handler sets reveals if its result includes metadata that clients can cache.
 	reveals coherence.Read
 }
@@ -46,7 +47,9 @@ const maxResponseBytes = 8 << 20
 
 // read runs the handler of the read operation op.
 func (v *view) read(op *proto.Operation) *proto.Result {
-	v.sync, v.expiring = nil, nil
+	v.sync = nil
+	v.expiring = nil
+	v.listing = nil
 	v.reveals = coherence.Read{}
 	v.linked = false
 	client := v.req.Client

@@ -116,6 +116,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 		// Even an unpersisted directory is listed, because another program may have created the
 		// same directory in the store.
 		known = n.Loaded
+		v.listing = new(q)
 	case interval == 0 && n.Writing && n.Version == 0: // Another program may be faster than the first write.
 	case n.Persist != dfs.Persisted || (rel == "" && !mount.POSIX):
 		return

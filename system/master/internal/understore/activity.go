@@ -15,7 +15,7 @@ import (
 // Limits on the background syncs of one under-store mount. Beyond them, reads sync what they need
 // when it is due.
 const (
-	maxRefreshes       = 256  // waiting or running calls of RefreshAhead
+	maxRefreshes       = 256  // waiting or running calls of inBackground
 	maxQueuedListings  = 4096 // waiting or running listings
 	maxRunningListings = 16   // running listings
 )

@@ -31,10 +31,15 @@ const (
 	// maxDemands limits the directories and trees whose lookups are counted.
 	maxDemands = 200_000
 
-	// A read waits for a listing that will answer it, unless that has more than maxAwaitedPages or
-	// is older than listingWait. Its own lookup is then faster.
-	listingWait     = time.Second
-	maxAwaitedPages = 8
+	// A listing that lookups have paid for pays for siblingFactor times as many pages of its
+	// siblings, which are then listed at their first lookup. A job reads them alike.
+	siblingFactor = 64
+
+	// A read waits for a listing that will answer it, until that has run for this long. The limit
+	// for a directory leaves time for a lookup before stallThreshold. That for a tree is lower,
+	// because one of its directories can be listed much sooner.
+	directoryWait = 7 * time.Second
+	treeWait      = 2 * time.Second
 )
 
 // demand decides when one listing should replace many lookups. It is safe for concurrent use.
@@ -44,6 +49,13 @@ type demand struct {
 
 	mu      sync.Mutex
 	targets flow.RecentMap[metasync.Target, *targetDemand]
+	prepaid flow.RecentMap[dfs.Path, prepaid] // by parent
+}
+
+// prepaid is what the subdirectories of one directory may list without further lookups.
+type prepaid struct {
+	pages int
+	at    time.Time
 }
 
 // targetDemand is the demand for a listing of one directory or tree.
@@ -64,7 +76,7 @@ type lookupCount struct {
 	severalChildren bool     // there were lookups below several children
 }
 
-// listing is a listing that demand has decided on.
+// listing is a running listing, for which reads can wait.
 type listing struct {
 	metasync.Target
 	pages       int  // the expected size
@@ -75,16 +87,16 @@ type listing struct {
 
 // timeout returns how much longer a read should wait for l. It need not be positive.
 func (l *listing) timeout(now time.Time) time.Duration {
-	if l.pages > maxAwaitedPages {
-		return 0
+	if l.Scope == metasync.Tree {
+		return treeWait - now.Sub(l.began).Abs()
 	}
-	return listingWait - now.Sub(l.began).Abs()
+	return directoryWait - now.Sub(l.began).Abs()
 }
 
 // newDemand returns a demand that has counted nothing.
 func newDemand(h host.Host, state *namespace.StateMachine) *demand {
 	d := &demand{h: h, state: state}
-	d.targets.Limit = maxDemands
+	d.targets.Limit, d.prepaid.Limit = maxDemands, maxDemands
 	return d
 }
 
@@ -102,7 +114,7 @@ func (d *demand) usageOf(p dfs.Path) (u namespace.Usage, ok bool) {
 	return u, ok && err == nil
 }
 
-// Wait waits until l has finished, for as long as that is faster than a lookup. l may be nil.
+// Wait waits until l has finished, or has run for too long. l may be nil.
 func (l *listing) Wait(ctx context.Context, h host.Host) {
 	if l == nil || l.timeout(h.Now()) <= 0 {
 		return
@@ -169,17 +181,11 @@ func (d *demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 		}
 
 		t := d.count(c, q, mount, now)
-		if t.lookups < t.needed || !t.isUseful(c.Target, q, mount) {
+		if !t.isUseful(c.Target, q, mount) {
 			continue
 		}
 
-		pages, possible := d.estimate(c.Target, t.pages)
-		t.needed = 2 * t.lookups
-		if possible {
-			t.needed = t.lookupsNeeded(c.Target, pages, now)
-		}
-
-		if t.lookups >= t.needed {
+		if pages, paid := d.pay(c.Target, t, q, now); paid {
 			t.running = &listing{
 				Target: c.Target, pages: pages, onlyUnknown: mount.IntervalFor(q.Interval) < 0,
 				began: now, done: d.h.NewEvent(),
@@ -188,6 +194,58 @@ func (d *demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 		}
 	}
 	return running, false
+}
+
+// pay reports whether the lookups of t, or those of its siblings, pay for a listing of target. If
+// so, it returns the expected size.
+func (d *demand) pay(target metasync.Target, t *targetDemand, q metasync.Query, now time.Time) (pages int, paid bool) {
+	parent := target.Path.Parent()
+	siblings := d.prepaid.Get(parent)
+	if target.Scope == metasync.Tree || now.Sub(siblings.at).Abs() > dfs.MinAutoSync {
+		siblings.pages = 0
+	}
+	if t.lookups < t.needed && siblings.pages == 0 {
+		return 0, false
+	}
+
+	pages, possible := d.estimate(target, t.pages, q.Children)
+	if !possible {
+		t.needed = 2 * t.lookups
+		return 0, false
+	}
+
+	t.needed = t.lookupsNeeded(target, pages, now)
+	switch {
+	case t.lookups >= t.needed && target.Scope == metasync.Children:
+		d.prepaid.Put(parent, prepaid{siblings.pages + siblingFactor*pages, now})
+	case t.lookups >= t.needed:
+	case pages <= siblings.pages:
+		d.prepaid.Put(parent, prepaid{siblings.pages - pages, siblings.at})
+	default:
+		return 0, false
+	}
+	return pages, true
+}
+
+// Announce makes reads wait for a listing of target that the caller is about to run, until it calls
+// done.
+func (d *demand) Announce(target metasync.Target) (done func()) {
+	l := &listing{Target: target, began: d.h.Now(), done: d.h.NewEvent()}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	t := cmp.Or(d.targets.Get(target), new(targetDemand))
+	d.targets.Put(target, t)
+	t.running = cmp.Or(t.running, l)
+
+	return func() {
+		d.mu.Lock()
+		if t.running == l {
+			t.running = nil
+		}
+		d.mu.Unlock()
+		l.done.Set()
+	}
 }
 
 // count adds a sync of q to the count of c.
@@ -241,7 +299,9 @@ func (t *targetDemand) lookupsNeeded(target metasync.Target, pages int, now time
 
 // estimate returns the size of a listing of target in pages, which is at least known. It returns
 // false if target cannot be listed, or is a tree whose directories are as cheap to list one by one.
-func (d *demand) estimate(target metasync.Target, known int) (pages int, possible bool) {
+// If listing is set, the caller will soon know the size of a directory, so no tree is listed on a
+// guess.
+func (d *demand) estimate(target metasync.Target, known int, listing bool) (pages int, possible bool) {
 	u, ok := d.usageOf(target.Path)
 	if !ok {
 		return 0, false
@@ -254,6 +314,8 @@ func (d *demand) estimate(target metasync.Target, known int) (pages int, possibl
 
 	if loaded := u.Directories - u.Unloaded; target.Scope == metasync.Tree && loaded > 0 {
 		entries += u.Unloaded * (u.Files / loaded) // Assume that the other directories are alike.
+	} else if target.Scope == metasync.Tree && listing {
+		return 0, false
 	}
 
 	pages = max(pagesOf(int(entries)), known)

@@ -33,6 +33,7 @@ type Manager struct {
 
 	bursts    bursts
 	demand    *demand
+	walks     walks
 	activity  mountActivities
 	onRemoved namespace.Removed
 	handles   *Handles
@@ -48,7 +49,7 @@ type Manager struct {
 // New returns a Manager for a leadership epoch. onRemoved is called for each file that a sync
 // removes.
 func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed) *Manager {
-	return &Manager{
+	m := &Manager{
 		Epoch:     epoch,
 		demand:    newDemand(epoch.Host, epoch.State),
 		activity:  mountActivities{h: epoch.Host, mounts: epoch.State.Mounts, byID: map[dfs.MountID]*mountActivity{}},
@@ -60,6 +61,9 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 		probes:    map[dfs.MountID]*probe{},
 		stalls:    map[dfs.Path]time.Time{},
 	}
+
+	m.walks.children.Limit, m.walks.marks.Limit = maxWalkedPaths, maxWalkedPaths
+	return m
 }
 
 // Open opens a store outside any mount. The caller must close it.

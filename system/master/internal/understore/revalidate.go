@@ -25,6 +25,7 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 		return nil
 	}
 
+	m.Syncer.RecallTimes(r.Path)
 	m.syncAncestors(ctx, r.Query, mount)
 	if r.Interval != 0 && !m.isAnswered(r.Query) {
 		m.listingFor(ctx, r.Query, mount).Wait(ctx, m.Host)
@@ -60,6 +61,7 @@ func (m *Manager) syncAncestors(ctx context.Context, q metasync.Query, mount *mo
 // syncOne makes the smallest sync that answers q.
 func (m *Manager) syncOne(ctx context.Context, q metasync.Query) error {
 	if q.Children {
+		defer m.demand.Announce(q.Target())()
 		return m.SyncChildren(ctx, q.Path)
 	}
 	return m.Syncer.Confirm(ctx, q.Path)
@@ -89,16 +91,7 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 		return
 	}
 
-	activity := m.activity.of(mount.ID)
-	if !activity.startRefresh(q.Target()) {
-		return
-	}
-
-	m.Go("refresh-ahead", func() {
-		defer activity.endRefresh(q.Target())
-		ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
-		defer cancel()
-
+	m.inBackground(mount, q.Target(), func(ctx context.Context) {
 		m.syncAncestors(ctx, q, mount)
 		if !m.Syncer.Validity(q).Expiring() || m.listingFor(ctx, q, mount) != nil {
 			return
@@ -110,6 +103,22 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 		} else if n != nil {
 			_ = m.Syncer.Confirm(ctx, q.Path)
 		}
+	})
+}
+
+// inBackground starts work, which syncs target, unless that is being done or the mount has too much
+// such work.
+func (m *Manager) inBackground(mount *mounttable.Mount, target metasync.Target, work func(context.Context)) {
+	activity := m.activity.of(mount.ID)
+	if !activity.startRefresh(target) {
+		return
+	}
+
+	m.Go("sync-ahead", func() {
+		defer activity.endRefresh(target)
+		ctx, cancel := m.Host.WithTimeout(m.Ctx, OperationTimeout)
+		defer cancel()
+		work(ctx)
 	})
 }
 
