@@ -146,7 +146,7 @@ func (r *packedReads) read(s *dfs.FileStatus) bool {
 	var err error
 	if !served {
 		var f *client.File
-		f, err = r.reader.OpenStatus(r.Context(), s, fuseclient.AfterSmallMiss())
+		f, err = r.reader.OpenStatus(r.Context(), s, fuseclient.ForKernel())
 		if err == nil {
 			defer f.Close()
 			_, err = io.ReadFull(f, got)

@@ -772,9 +772,9 @@ type ReadRequest struct {
 	ReadType    ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	CachedOnly  bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
 	ExtraRanges []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
-	// The client does not expect to read the data around the ranges. On a miss, the worker may then
-	// fetch only the ranges, instead of the pages that contain them.
-	Sparse bool `protobuf:"varint,7,opt,name=sparse,proto3" json:"sparse,omitempty"`
+	// The read may be a page fault: it comes from a kernel, and not after a read of the file's footer.
+	// The worker then fetches whole pages and blocks after fewer misses.
+	MaybeMapped bool `protobuf:"varint,7,opt,name=maybe_mapped,json=maybeMapped,proto3" json:"maybe_mapped,omitempty"`
 	// If set, the worker may send the reader to a relay. See ReadResponse.relay.
 	Reader *Reader `protobuf:"bytes,8,opt,name=reader,proto3" json:"reader,omitempty"`
 	// The client was sent to this worker as a relay. A miss is fetched from the block's broadcast
@@ -856,9 +856,9 @@ func (x *ReadRequest) GetExtraRanges() []*Range {
 	return nil
 }
 
-func (x *ReadRequest) GetSparse() bool {
+func (x *ReadRequest) GetMaybeMapped() bool {
 	if x != nil {
-		return x.Sparse
+		return x.MaybeMapped
 	}
 	return false
 }
@@ -3842,7 +3842,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\vSnapshotRef\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12%\n" +
 	"\x0eobject_version\x18\x02 \x01(\tR\robjectVersion\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\tR\x04path\"\xce\x02\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\xd9\x02\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -3850,8 +3850,8 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\tread_type\x18\x04 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
 	"cachedOnly\x124\n" +
-	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12\x16\n" +
-	"\x06sparse\x18\a \x01(\bR\x06sparse\x12*\n" +
+	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12!\n" +
+	"\fmaybe_mapped\x18\a \x01(\bR\vmaybeMapped\x12*\n" +
 	"\x06reader\x18\b \x01(\v2\x12.forebay.v1.ReaderR\x06reader\x12\x18\n" +
 	"\arelayed\x18\t \x01(\bR\arelayed\"7\n" +
 	"\x05Range\x12\x16\n" +

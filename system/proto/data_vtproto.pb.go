@@ -620,9 +620,9 @@ func (m *ReadRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x42
 	}
-	if m.Sparse {
+	if m.MaybeMapped {
 		i--
-		if m.Sparse {
+		if m.MaybeMapped {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -3662,7 +3662,7 @@ func (m *ReadRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.Sparse {
+	if m.MaybeMapped {
 		n += 2
 	}
 	if m.Reader != nil {
@@ -6173,7 +6173,7 @@ func (m *ReadRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 7:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field Sparse", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field MaybeMapped", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -6190,7 +6190,7 @@ func (m *ReadRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.Sparse = bool(v != 0)
+			m.MaybeMapped = bool(v != 0)
 		case 8:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Reader", wireType)

@@ -205,7 +205,7 @@ func (fs *FS) read(n *inode.Node, s *dfs.FileStatus, p []byte, offset int64) (in
 
 	if reader == nil {
 		var err error
-		reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion(), fuseclient.AfterSmallMiss())
+		reader, err = fs.Client.OpenStatus(ctx, s, client.WithThisVersion(), fuseclient.ForKernel())
 		if err != nil {
 			return 0, err
 		}

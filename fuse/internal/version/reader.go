@@ -224,7 +224,7 @@ func (r *Reader) open() (*sharedFile, error) {
 
 	file := r.file
 	if file == nil {
-		options := append(r.source.Options(r.status), client.WithThisVersion(), fuseclient.AfterSmallMiss())
+		options := append(r.source.Options(r.status), client.WithThisVersion(), fuseclient.ForKernel())
 		opened, err := r.source.Client.OpenStatus(context.Background(), r.status, options...) // It sends no RPC.
 		if err != nil {
 			return nil, err

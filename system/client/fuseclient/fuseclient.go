@@ -71,14 +71,15 @@ func (c *Client) NoteAccess(s *dfs.FileStatus) { c.data.NoteAccess(s) }
 // ReadSmallFile fills p from the given offset of a cached small file, and reports whether it did.
 // It makes at most one call to a worker, which concurrent reads share. It returns false if the file
 // is not small or not cached, or if a stream would be cheaper. The caller then uses Open, with
-// AfterSmallMiss.
+// ForKernel.
 func (c *Client) ReadSmallFile(ctx context.Context, file *dfs.FileStatus, p []byte, offset int64) bool {
 	return c.data.ReadSmallFile(ctx, file, p, offset)
 }
 
-// AfterSmallMiss keeps a File from repeating what ReadSmallFile has just tried.
-func AfterSmallMiss() client.ReadOption {
-	return option.Func(func(o *blockio.Options) { o.SmallMissed = true })
+// ForKernel marks a File whose reads may be page faults. It also keeps the File from repeating what
+// ReadSmallFile has just tried.
+func ForKernel() client.ReadOption {
+	return option.Func(func(o *blockio.Options) { o.ForKernel = true })
 }
 
 // VerifiedSet records which chunks of a local cache file have passed checksum verification.

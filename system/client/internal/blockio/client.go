@@ -132,7 +132,7 @@ type Options struct {
 	ReadType    dfs.ReadType
 	ThisVersion bool
 	Verified    *VerifiedSet
-	SmallMissed bool // ReadSmallFile has just failed
+	ForKernel   bool // the reads are a kernel's, and ReadSmallFile has just failed
 
 	WriteType                                         dfs.WriteType
 	BlockSize                                         int64

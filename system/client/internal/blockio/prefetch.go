@@ -3,9 +3,13 @@ package blockio
 import (
 	"context"
 	"iter"
+	"maps"
+	"slices"
 
+	"github.com/forebay/forebay/system/client/internal/prefetch"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/placement"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -21,9 +25,7 @@ func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, length int64
 // prefetchCluster implements prefetch.Cluster and readahead.Cluster.
 type prefetchCluster struct{ c *Client }
 
-func (p prefetchCluster) Prefetch(
-	ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason,
-) (int64, error) {
+func (p prefetchCluster) Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64) (int64, error) {
 	t := newContent(p.c, file)
 	index, _ := t.blockAt(offset)
 	workers, err := t.candidates(ctx, index)
@@ -31,19 +33,61 @@ func (p prefetchCluster) Prefetch(
 		return 0, err
 	}
 
-	stub, err := p.c.DataClient(workers[0].Address)
-	if err != nil {
-		return 0, err
-	}
-
-	ctx, cancel := p.c.core.Host.WithTimeout(ctx, cacheBase)
-	defer cancel()
-
-	results, err := callPrefetch(ctx, stub, why, &pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length})
+	results, err := p.call(ctx, workers[0].Address, pb.PrefetchReason_PREFETCH_READAHEAD,
+		&pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length})
 	if err != nil {
 		return 0, err
 	}
 	return results[0].FetchedBytes, rpc.ErrorFromProto(results[0].Error)
+}
+
+// PrefetchFiles makes one call to each worker.
+func (p prefetchCluster) PrefetchFiles(ctx context.Context, files []*dfs.FileStatus) []prefetch.Result {
+	results := make([]prefetch.Result, len(files))
+	indexes, ranges := map[string][]int{}, map[string][]*pb.PrefetchRange{} // by address
+	for i, file := range files {
+		t := newContent(p.c, file)
+		workers, err := t.candidates(ctx, 0)
+		if err != nil {
+			results[i].Err = err
+			continue
+		}
+
+		address := workers[0].Address
+		indexes[address] = append(indexes[address], i)
+		ranges[address] = append(ranges[address], &pb.PrefetchRange{File: t.fileRef(), Length: file.Length})
+	}
+
+	calls := host.NewGroup(p.c.core.Host, 0)
+	for _, address := range slices.Sorted(maps.Keys(ranges)) {
+		_ = calls.Go(ctx, "prefetch-call", func() error { // A group without a limit never rejects a goroutine.
+			replies, err := p.call(ctx, address, pb.PrefetchReason_PREFETCH_SPECULATIVE, ranges[address]...)
+			for n, i := range indexes[address] {
+				results[i].Err = err
+				if err == nil {
+					results[i].WasCached = replies[n].FetchedBytes == 0
+					results[i].Err = rpc.ErrorFromProto(replies[n].Error)
+				}
+			}
+			return nil
+		})
+	}
+
+	_ = calls.Wait(context.WithoutCancel(ctx)) // The calls end with ctx.
+	return results
+}
+
+func (p prefetchCluster) call(
+	ctx context.Context, address string, why pb.PrefetchReason, ranges ...*pb.PrefetchRange,
+) ([]*pb.PrefetchResult, error) {
+	stub, err := p.c.DataClient(address)
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := p.c.core.Host.WithTimeout(ctx, cacheBase)
+	defer cancel()
+	return callPrefetch(ctx, stub, why, ranges...)
 }
 
 func (p prefetchCluster) Children(

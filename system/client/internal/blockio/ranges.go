@@ -107,7 +107,6 @@ func (t *content) readPieces(ctx context.Context, readType dfs.ReadType, pieces 
 
 	for _, p := range pieces {
 		r := t.newRangeReader(ctx, p.offset, p.offset+int64(len(p.buf)), readType)
-		r.sparse = true
 		_, err := r.readFull(p.buf)
 		r.close()
 		if err != nil {
@@ -195,7 +194,7 @@ func (t *content) fetch(ctx context.Context, readType dfs.ReadType, e *rangeBatc
 
 	q := &pb.ReadRequest{
 		File: t.fileRef(), Offset: ranges[0].Offset, Length: ranges[0].Length, ReadType: pb.ReadType(readType),
-		ExtraRanges: ranges[1:], Sparse: true, Relayed: e.relayed,
+		ExtraRanges: ranges[1:], Relayed: e.relayed,
 	}
 	if mayBroadcast(t.status, readType) {
 		q.Reader = t.c.core.relays.describe()

@@ -141,7 +141,7 @@ func (s *rangeStream) receive() error {
 	if s.page.Relay != nil && length == 0 {
 		return errReferred
 	}
-	if !s.request.Relayed && !s.request.Sparse {
+	if !s.request.Relayed && s.request.Length >= dfs.PageSizeBytes {
 		s.content.fromRootBytes.Add(length)
 	}
 
@@ -185,13 +185,13 @@ func (s *rangeStream) close() {
 // It gives up on a permanent error, when the context ends, or after Config.Timeout without
 // progress. It is not safe for concurrent use.
 type rangeReader struct {
-	ctx      context.Context
-	content  *content
-	readType dfs.ReadType
-	index    uint32 // the index of the block
-	next     int64  // file offset of the next byte to deliver
-	end      int64
-	sparse   bool // see ReadRequest.sparse
+	ctx         context.Context
+	content     *content
+	readType    dfs.ReadType
+	index       uint32 // the index of the block
+	next        int64  // file offset of the next byte to deliver
+	end         int64
+	maybeMapped bool // see ReadRequest.maybe_mapped
 
 	stream     *rangeStream
 	candidates []*Worker // workers not yet tried in this round
@@ -321,7 +321,7 @@ func (r *rangeReader) open() error {
 
 // openRelay opens a stream to the range's relay, if it has one.
 func (r *rangeReader) openRelay() {
-	w := r.content.relayFor(r.readType, r.next, r.sparse && r.end-r.next < dfs.PageSizeBytes)
+	w := r.content.relayFor(r.readType, r.next, r.end-r.next < dfs.PageSizeBytes)
 	if w == nil || r.direct {
 		return
 	}
@@ -360,7 +360,7 @@ func (r *rangeReader) leaveRelay(relay *Worker, err error) {
 func (r *rangeReader) request() *pb.ReadRequest {
 	q := &pb.ReadRequest{
 		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
-		Sparse: r.sparse,
+		MaybeMapped: r.maybeMapped,
 	}
 	if !r.direct && mayBroadcast(r.content.status, r.readType) {
 		q.Reader = r.content.c.core.relays.describe()

@@ -63,7 +63,7 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 		if n, cached, err := streams.read(r.ctx, t, p, r.offset); n > 0 || err != nil {
 			return n, cached, err
 		}
-		if !r.f.o.SmallMissed && t.c.readSmall(r.ctx, smallRead{t.status, readType, p, r.offset}, false) {
+		if !r.f.o.ForKernel && t.c.readSmall(r.ctx, smallRead{t.status, readType, p, r.offset}, false) {
 			return len(p), true, nil
 		}
 		if n := t.readLocal(r.ctx, readType, p, r.offset); n > 0 {
@@ -71,14 +71,14 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 		}
 
 		ahead := t.newRangeReader(streams.ctx, r.offset, r.advice.StreamEnd, readType)
-		ahead.sparse = r.advice.Sparse
+		ahead.maybeMapped = r.f.o.ForKernel && !r.advice.AfterFooter
 		needed := r.end
 		if r.partial {
 			needed = min(needed, r.offset-r.offset%dfs.PageSizeBytes+dfs.PageSizeBytes)
 		}
 		if end, added := streams.add(r.ctx, ahead, needed); !added {
 			r.own = t.newRangeReader(r.ctx, r.offset, end, readType)
-			r.own.sparse = r.advice.Sparse
+			r.own.maybeMapped = ahead.maybeMapped
 		}
 	}
 	return r.own.read(p)

@@ -144,15 +144,15 @@ func (t *content) spansAt(offset int64) (page, block, file span) {
 	return page, span{version, blockStart, blockEnd}, span{version, 0, t.status.Length}
 }
 
-// relayFor returns the relay for a read at offset, or nil. A relay fetches whole pages, so a sparse
+// relayFor returns the relay for a read at offset, or nil. A relay fetches whole pages, so a short
 // read uses one only for a page that was hot itself.
-func (t *content) relayFor(readType dfs.ReadType, offset int64, sparse bool) *Worker {
+func (t *content) relayFor(readType dfs.ReadType, offset int64, short bool) *Worker {
 	if !mayBroadcast(t.status, readType) {
 		return nil
 	}
 
 	page, block, file := t.spansAt(offset)
-	if sparse {
+	if short {
 		return t.c.core.relays.find(page)
 	}
 	return t.c.core.relays.find(block, file)

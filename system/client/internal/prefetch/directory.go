@@ -1,11 +1,11 @@
 package prefetch
 
 import (
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	pb "github.com/forebay/forebay/system/proto"
 )
 
 // A tree of small files is prefetched one directory at a time, each in the order of its listing. A
@@ -24,20 +24,20 @@ const (
 	// entryBytes is the cost of a listed entry that is not fetched. It limits the listing of a
 	// large directory that is already cached.
 	entryBytes = requestBytes / 32
-	// pageEntries is small, because a listing is abandoned whenever its credit is used up.
-	pageEntries = 64
+	// A listing is abandoned whenever its credit is used up, so its pages are about as long as that
+	// credit goes, within these limits.
+	minPageEntries, maxPageEntries = 16, 256
 
 	// A directory is prefetched once directoryMisses of its files, and storeMisses of the files of
 	// its under-store mount, have missed the cache.
 	directoryMisses = 2
 	storeMisses     = 12
 
-	// The number of concurrent fetches grows while their latency stays near the lowest seen. It
-	// shrinks if the under store, its rate limit or the worker is saturated, so that the program's
-	// own reads do not queue behind the prefetches.
-	firstFetches, minFetches, maxFetches = 16, 2, 128
-	latencyFactor, latencyMargin         = 2, 50 * time.Millisecond
-	maxListings                          = 16 // for each under-store mount
+	// Workers decide how many files they fetch at a time. These limits, for each under-store mount,
+	// keep their queues filled.
+	batchFiles  = 32
+	maxFetches  = 256
+	maxListings = 8
 
 	// A worker that has no space is asked again after firstRetryDelay, and then after twice the
 	// previous delay.
@@ -66,9 +66,8 @@ type store struct {
 	ready    []*directory // waiting for a goroutine to list them
 	listings int          // goroutines
 
-	fetches, limit int
-	fastest        time.Duration
-	fetchEnded     host.Event // set and replaced when a fetch ends
+	fetches    int        // the files that have been sent to workers
+	fetchEnded host.Event // set and replaced when a fetch ends
 }
 
 // directory is the state of one directory in which a small file has missed the cache. Prefetcher.mu
@@ -83,6 +82,7 @@ type directory struct {
 	readBytes map[dfs.FileVersion]int64 // of each file, up to its length
 
 	credit    int64  // in bytes
+	fileCost  int64  // of the last file that was read
 	nextCost  int64  // of the entry at which the listing has stopped
 	position  string // the name of the last entry that has been paid for
 	scheduled bool   // in store.ready, or being listed
@@ -105,8 +105,6 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 	s := d.store
 	if now.Sub(s.lastRead) > restartAfter {
 		s.misses = 0
-		s.limit = firstFetches
-		s.fastest = 0
 	}
 
 	s.lastRead = now
@@ -125,7 +123,8 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 	total := min(earlier+length, file.Length)
 	d.readBytes[file.File()] = total
 	if enough := (file.Length*creditPercent + 99) / 100; earlier < enough && enough <= total {
-		d.credit += creditFactor * (file.Length + requestBytes)
+		d.fileCost = file.Length + requestBytes
+		d.credit += creditFactor * d.fileCost
 	}
 	if d.misses >= directoryMisses && s.misses >= storeMisses {
 		p.schedule(d)
@@ -157,7 +156,7 @@ func (p *Prefetcher) directoryOf(file *dfs.FileStatus, cached bool, now time.Tim
 		p.directories = map[dfs.Path]*directory{}
 	}
 	if p.stores[file.MountID] == nil {
-		p.stores[file.MountID] = &store{limit: firstFetches, fetchEnded: p.h.NewEvent()}
+		p.stores[file.MountID] = &store{fetchEnded: p.h.NewEvent()}
 	}
 
 	d = &directory{path: path, store: p.stores[file.MountID], readBytes: map[dfs.FileVersion]int64{}}
@@ -188,7 +187,7 @@ func (p *Prefetcher) isActive(d *directory) bool {
 
 // schedule has a directory listed, if it can pay for its next entry. p.mu is held.
 func (p *Prefetcher) schedule(d *directory) {
-	if d.scheduled || d.credit < d.nextCost || !d.ended.IsZero() || !p.isActive(d) {
+	if d.scheduled || d.credit < max(d.nextCost, 1) || !d.ended.IsZero() || !p.isActive(d) {
 		return
 	}
 
@@ -204,6 +203,7 @@ func (p *Prefetcher) schedule(d *directory) {
 // listReady continues the listings of the directories that are ready, until there are none.
 func (p *Prefetcher) listReady(s *store) {
 	for {
+		p.awaitRoom(s) // The directories gather credit meanwhile, which makes for full batches.
 		p.mu.Lock()
 		if len(s.ready) == 0 {
 			s.listings--
@@ -215,10 +215,11 @@ func (p *Prefetcher) listReady(s *store) {
 		s.ready = s.ready[1:]
 		active := p.isActive(d)
 		cluster, position := d.cluster, d.position
+		entries := min(max(d.credit/d.fileCost+1, minPageEntries), maxPageEntries)
 		p.mu.Unlock()
 
 		if active {
-			p.list(cluster, d, position)
+			p.list(cluster, d, position, int32(entries))
 		}
 
 		p.mu.Lock()
@@ -228,51 +229,70 @@ func (p *Prefetcher) listReady(s *store) {
 	}
 }
 
+// awaitRoom waits until another batch may be sent.
+func (p *Prefetcher) awaitRoom(s *store) {
+	for p.ctx.Err() == nil {
+		p.mu.Lock()
+		full, fetchEnded := s.fetches >= maxFetches, s.fetchEnded
+		p.mu.Unlock()
+
+		if !full {
+			return
+		}
+		_ = fetchEnded.Wait(p.ctx) // Fetches have deadlines.
+	}
+}
+
 // list prefetches the files of a directory after a name, as far as its credit goes.
-func (p *Prefetcher) list(c Cluster, d *directory, startAfter string) {
+func (p *Prefetcher) list(c Cluster, d *directory, startAfter string, pageEntries int32) {
+	var batch []*dfs.FileStatus
+	paid := true
 	for file, err := range c.Children(p.ctx, d.path, startAfter, pageEntries) {
 		if err != nil {
 			break
 		}
-		if !p.visit(c, d, file) {
-			return
+
+		var wanted bool
+		wanted, paid = p.pay(d, file)
+		if !paid {
+			break
+		} else if wanted {
+			batch = append(batch, file)
+		}
+
+		if len(batch) == batchFiles {
+			p.send(c, d, batch)
+			batch = nil
+			p.awaitRoom(d.store)
 		}
 	}
 
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.end(d)
+	p.send(c, d, batch)
+	if paid {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.end(d)
+	}
 }
 
-// visit pays for an entry of a directory, and starts to fetch it if it is wanted. It waits until
-// another fetch is allowed. It returns false if the listing must stop before this entry.
-func (p *Prefetcher) visit(c Cluster, d *directory, file *dfs.FileStatus) bool {
-	s := d.store
+// pay pays for an entry of a directory, and reports whether it is to be fetched. If paid is false,
+// the listing must stop before this entry.
+func (p *Prefetcher) pay(d *directory, file *dfs.FileStatus) (wanted, paid bool) {
 	p.mu.Lock()
-	for s.fetches >= s.limit && p.isActive(d) {
-		fetchEnded := s.fetchEnded
-		p.mu.Unlock()
-		_ = fetchEnded.Wait(p.ctx) // Fetches have deadlines, and isActive checks the context.
-		p.mu.Lock()
-	}
-	defer p.mu.Unlock() // Not earlier, because the simulator can end a goroutine while it waits.
+	defer p.mu.Unlock()
 
-	wanted := d.wants(file)
+	wanted = d.wants(file)
 	d.nextCost = entryBytes
 	if wanted {
 		d.nextCost = file.Length + requestBytes
 	}
 	if d.credit < d.nextCost || !d.ended.IsZero() || !p.isActive(d) {
-		return false
+		return false, false
 	}
 
 	d.credit -= d.nextCost
 	d.position = file.Name
-	if wanted {
-		s.fetches++
-		p.h.Go("prefetch-file", func() { p.fetch(c, d, file) })
-	}
-	return true
+	return wanted, true
 }
 
 // wants reports whether an entry is a small file that is neither cached nor has been read. A file
@@ -283,57 +303,60 @@ func (d *directory) wants(file *dfs.FileStatus) bool {
 		file.CachedBytes < file.Length && file.Length <= min(smallFileBytes, file.BlockSize)
 }
 
-// fetch prefetches a file. While it waits for the worker to have space, it counts as a concurrent
-// fetch, so a full cache stops the listings.
-func (p *Prefetcher) fetch(c Cluster, d *directory, file *dfs.FileStatus) {
-	for delay := firstRetryDelay; ; delay *= 2 {
-		began := p.h.Now()
-		fetched, err := c.Prefetch(p.ctx, file, 0, file.Length, pb.PrefetchReason_PREFETCH_SPECULATIVE)
-		p.record(d, file, fetched, p.h.Now().Sub(began), err)
-
-		if !dfs.IsKind(err, dfs.ResourceExhausted) || delay > maxRetryDelay {
-			break
-		}
-		if p.h.Sleep(p.ctx, delay) != nil || !p.stillWants(d, file) {
-			break
-		}
+// send starts to prefetch files. While they wait for a worker to have space, they count toward
+// maxFetches, so a full cache stops the listings.
+func (p *Prefetcher) send(c Cluster, d *directory, files []*dfs.FileStatus) {
+	if len(files) == 0 {
+		return
 	}
-
-	p.mu.Lock()
-	defer p.mu.Unlock()
 
 	s := d.store
-	s.fetches--
-	s.fetchEnded.Set()
-	s.fetchEnded = p.h.NewEvent()
+	p.mu.Lock()
+	s.fetches += len(files)
+	p.mu.Unlock()
+
+	p.h.Go("prefetch-files", func() {
+		for rest, delay := files, firstRetryDelay; len(rest) > 0; delay *= 2 {
+			rest = p.record(d, rest, c.PrefetchFiles(p.ctx, rest))
+			if len(rest) == 0 || delay > maxRetryDelay || p.h.Sleep(p.ctx, delay) != nil {
+				break
+			}
+			rest = p.stillWanted(d, rest)
+		}
+
+		p.mu.Lock()
+		defer p.mu.Unlock()
+
+		s.fetches -= len(files)
+		s.fetchEnded.Set()
+		s.fetchEnded = p.h.NewEvent()
+	})
 }
 
-func (p *Prefetcher) stillWants(d *directory, file *dfs.FileStatus) bool {
+func (p *Prefetcher) stillWanted(d *directory, files []*dfs.FileStatus) []*dfs.FileStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return d.ended.IsZero() && p.isActive(d) && d.wants(file)
+	return slices.DeleteFunc(files, func(file *dfs.FileStatus) bool {
+		return !d.ended.IsZero() || !p.isActive(d) || !d.wants(file)
+	})
 }
 
-// record adjusts the number of concurrent fetches to the result of one.
-func (p *Prefetcher) record(d *directory, file *dfs.FileStatus, fetched int64, latency time.Duration, err error) {
+// record applies the results of a batch, and returns the files for which there was no space.
+func (p *Prefetcher) record(d *directory, files []*dfs.FileStatus, results []Result) (refused []*dfs.FileStatus) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
-	switch s := d.store; {
-	case dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound):
-	case dfs.IsKind(err, dfs.ResourceExhausted):
-		s.limit = max(s.limit-1, minFetches)
-	case err != nil:
-		s.limit = minFetches
-		p.end(d)
-	case fetched == 0: // The master had not heard yet that the file is cached.
-		d.credit += file.Length + requestBytes - entryBytes
-		p.schedule(d)
-	case s.fastest == 0 || latency < s.fastest:
-		s.fastest = latency
-	case latency <= latencyFactor*s.fastest+latencyMargin:
-		s.limit = min(s.limit+1, maxFetches)
-	default:
-		s.limit = max(s.limit-1, minFetches)
+	for i, r := range results {
+		switch {
+		case dfs.IsKind(r.Err, dfs.Stale) || dfs.IsKind(r.Err, dfs.NotFound):
+		case dfs.IsKind(r.Err, dfs.ResourceExhausted):
+			refused = append(refused, files[i])
+		case r.Err != nil:
+			p.end(d)
+		case r.WasCached: // The master had not heard that yet.
+			d.credit += files[i].Length + requestBytes - entryBytes
+			p.schedule(d)
+		}
 	}
+	return refused
 }

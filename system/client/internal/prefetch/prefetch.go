@@ -11,17 +11,21 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	pb "github.com/forebay/forebay/system/proto"
 )
 
 // Cluster accesses the cluster on behalf of the reader.
 type Cluster interface {
-	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that
-	// were not cached yet.
-	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason) (int64, error)
+	// PrefetchFiles has files of one block cached if there is space, and returns a result for each.
+	PrefetchFiles(ctx context.Context, files []*dfs.FileStatus) []Result
 	// Children lists the entries of a directory after a name, with the number of cached bytes of
 	// each file. It requests pageEntries entries at a time.
 	Children(ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32) iter.Seq2[*dfs.FileStatus, error]
+}
+
+// Result is the outcome of prefetching one file.
+type Result struct {
+	WasCached bool
+	Err       error
 }
 
 // Prefetcher holds the patterns that one client has seen. It is safe for concurrent use.

@@ -1,7 +1,6 @@
 // Package readahead detects sequential reads. One Detector sees all reads of a client, whichever
 // method, open file or interface they come from, and groups them into runs. For each read it
-// decides how far to stream ahead from the worker, and whether the worker should fetch whole pages
-// from the under store. While a run misses the cache, it also has workers fetch the following
+// decides how far to stream ahead from the worker. While a run misses the cache, it also has workers fetch the following
 // ranges in parallel.
 //
 // Readahead is proportional to what a run has read, so a random reader causes little more to be
@@ -20,7 +19,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
-	pb "github.com/forebay/forebay/system/proto"
 )
 
 const (
@@ -28,7 +26,6 @@ const (
 	// the file.
 	sequentialBytes = 4 << 20
 	// The stream of a shorter run doubles up to smallWindowBytes, and then grows slowly to a page.
-	// From that length the run is not sparse either, unless it follows a footer.
 	smallWindowBytes = 256 << 10
 	// kernelAheadBytes is how much of a run a kernel may have read ahead of its program. It does
 	// not count toward the window of a run that follows a footer.
@@ -43,15 +40,8 @@ const (
 	// kernel's readahead requests arrive out of order, and page faults skip a little.
 	SlackBytes = 2 << 20
 
-	// A jump is short if it lands within shortJumpBytes of one of the last recentRuns runs. After
-	// denseJumps short jumps, whole pages cost far fewer requests than the reads themselves.
-	shortJumpBytes = dfs.PageSizeBytes / 3
-	recentRuns     = 4
-	denseJumps     = 8
-
 	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
 	generationFiles = 512 // a file is forgotten after one to two times as many others were read
-	maxSparsePages  = 256 // per file; further pages are not completed
 	maxPrefetches   = 128 // per under-store mount; at this number, runs wait to extend their windows
 )
 
@@ -59,7 +49,7 @@ const (
 type Cluster interface {
 	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that
 	// were not cached yet.
-	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64, why pb.PrefetchReason) (int64, error)
+	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64) (int64, error)
 	// CacheBytes returns the capacity of the smallest worker, or 0 if that is unknown. It does not
 	// block.
 	CacheBytes() int64
@@ -90,10 +80,6 @@ type history struct {
 	// footerRead is set when a run begins with the file's last bytes. Readers of formats such as
 	// Parquet and ZIP do that, and then read only parts of the file, which may include its start.
 	footerRead bool
-	shortJumps int // at most 2*denseJumps; halved by each long jump
-
-	sparsePages  []int64 // the offsets of pages in which sparse reads have missed the cache
-	fetchedBytes int64   // what the prefetches of all runs have fetched
 }
 
 // run is a sequence of nearly contiguous reads. A file has several runs if several programs, or
@@ -105,7 +91,6 @@ type run struct {
 	fromStart  bool
 	// afterFooter is set if the file's footer was read first. The run is then likely to be short.
 	afterFooter bool
-	dense       bool // whether the last jump was one of many short ones
 
 	prefetched int64 // the offset up to which prefetching has been requested
 	// cold is set by a cache miss, and cleared when a prefetch finds its range cached or fails.
@@ -118,25 +103,16 @@ func (r *run) length() int64 {
 	return max(r.bytes-skipped, 0)
 }
 
-// sequential reports whether the run is likely to need the rest of the pages that it touches.
-func (r *run) sequential() bool {
-	if r.afterFooter {
-		return r.length() >= sequentialBytes
-	}
-	return r.fromStart || r.length() >= smallWindowBytes
-}
-
 // Advice is the Detector's advice for one read.
 type Advice struct {
 	// StreamEnd is the offset up to which a new stream should request data. It is at least the end
 	// of the read, and at most the end of the file.
 	StreamEnd int64
-	// Sparse reports that the data around the read is unlikely to be needed.
-	Sparse bool
+	// AfterFooter reports that the file's footer has been read.
+	AfterFooter bool
 
 	d          *Detector
 	file       *dfs.FileStatus
-	history    *history
 	run        *run  // nil if there is nothing to prefetch
 	priorBytes int64 // the length of the run before this read
 }
@@ -153,16 +129,9 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 	defer d.mu.Unlock()
 
 	h := d.historyOf(file.File())
-	r, sequential := h.match(offset, length)
-	var dense bool
-	if r != nil && offset <= r.end {
-		dense = r.dense
-	} else {
-		dense = h.noteJump(offset, end)
-	}
-
+	r, late := h.match(offset, length)
 	if r == nil {
-		if offset > 0 && end == file.Length && !sequential && !dense {
+		if offset > 0 && end == file.Length && !late {
 			h.noteFooter()
 		}
 		r = &run{
@@ -173,14 +142,12 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 	h.touch(r)
 
 	priorBytes := r.length()
-	sparse := !sequential && !dense && !r.sequential()
-	r.dense = dense
 	r.bytes += max(end-max(offset, r.end), 0)
 	r.end = max(r.end, end)
 
 	streamEnd := min(r.streamEnd(offset, end, priorBytes), offset+d.maxWindowBytes, file.Length)
 	return Advice{
-		StreamEnd: max(streamEnd, end), Sparse: sparse, d: d, file: file, history: h, run: r, priorBytes: priorBytes,
+		StreamEnd: max(streamEnd, end), AfterFooter: h.footerRead, d: d, file: file, run: r, priorBytes: priorBytes,
 	}
 }
 
@@ -195,11 +162,11 @@ func (d *Detector) historyOf(file dfs.FileVersion) *history {
 }
 
 // match credits a read to the runs whose gaps it fills. It returns the longest run that the read
-// continues, or nil, and reports whether it fills a gap in a sequential run.
+// continues, or nil, and reports whether it fills a gap in a long run.
 //
 // A read shortly before the end of a run has either arrived late, or is the first of another
 // reader. So it fills a gap in that run, but does not continue it.
-func (h *history) match(offset, length int64) (continued *run, sequential bool) {
+func (h *history) match(offset, length int64) (continued *run, late bool) {
 	for _, r := range h.runs {
 		slack := min(max(r.length(), length), SlackBytes)
 		switch {
@@ -209,31 +176,10 @@ func (h *history) match(offset, length int64) (continued *run, sequential bool) 
 			}
 		case max(r.start, r.end-SlackBytes) <= offset && offset < r.end:
 			r.bytes = min(r.bytes+length, r.end-r.start)
-			sequential = sequential || r.sequential()
+			late = late || r.fromStart || r.length() >= smallWindowBytes
 		}
 	}
-	return continued, sequential
-}
-
-// noteJump records a read that does not begin where a run ends, and reports whether it is one of
-// many short jumps, as when tar skips from header to header, or tac reads backward.
-//
-// After a footer, only backward reads without a gap count. Others look like those of a narrow
-// column, which must not fetch the whole file.
-func (h *history) noteJump(offset, end int64) (dense bool) {
-	short := slices.ContainsFunc(h.runs[max(len(h.runs)-recentRuns, 0):], func(r *run) bool {
-		if h.footerRead {
-			return offset < r.start && r.start <= end
-		}
-		return r.start-shortJumpBytes <= end && offset <= r.end+shortJumpBytes
-	})
-	if !short {
-		h.shortJumps /= 2
-		return false
-	}
-
-	h.shortJumps = min(h.shortJumps+1, 2*denseJumps)
-	return h.shortJumps >= denseJumps
+	return continued, late
 }
 
 // noteFooter records that the file's footer was read. A short run from the start of the file was
@@ -294,15 +240,7 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 
 	r.delivered = max(r.delivered, offset)
 	r.cold = r.cold || !cached
-	if c == nil {
-		return
-	}
-
-	if a.Sparse && !cached {
-		a.history.noteSparseMiss(offset - 1)
-	}
-	a.completeSparsePages(c)
-	if !r.cold {
+	if c == nil || !r.cold {
 		return
 	}
 
@@ -317,30 +255,7 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 		from := r.prefetched
 		blockBytes := max(a.file.BlockSize, 1)
 		r.prefetched = min(from-from%rangeBytes+rangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
-		a.prefetch(c, r, from, r.prefetched-from)
-	}
-}
-
-// noteSparseMiss records the page that contains offset.
-func (h *history) noteSparseMiss(offset int64) {
-	page := offset - offset%dfs.PageSizeBytes
-	if len(h.sparsePages) < maxSparsePages && !slices.Contains(h.sparsePages, page) {
-		h.sparsePages = append(h.sparsePages, page)
-	}
-}
-
-// completeSparsePages has the pages of sparse reads cached, once most of a file that fits in the
-// cache has been fetched anyway. Workers keep the bytes of those reads only in memory, so a model
-// that was loaded through a mapping would need its store again after a restart. d.mu must be held.
-func (a Advice) completeSparsePages(c Cluster) {
-	h := a.history
-	if len(h.sparsePages) == 0 || h.fetchedBytes <= a.file.Length/2 || a.file.Length > c.CacheBytes() {
-		return
-	}
-
-	for len(h.sparsePages) > 0 && a.d.prefetches[a.file.MountID] < maxPrefetches {
-		a.prefetch(c, nil, h.sparsePages[0], 1) // The worker caches the whole page.
-		h.sparsePages = h.sparsePages[1:]
+		a.prefetch(c, from, r.prefetched-from)
 	}
 }
 
@@ -360,13 +275,14 @@ func (r *run) prefetchEnd(priorBytes int64) int64 {
 	return 0
 }
 
-// prefetch has a range cached in the background, for the run r if that is not nil. d.mu must be
-// held.
-func (a Advice) prefetch(c Cluster, r *run, offset, length int64) {
-	d, file := a.d, a.file
+// prefetch has a range cached in the background. d.mu must be held.
+func (a Advice) prefetch(c Cluster, offset, length int64) {
+	d := a.d
+	r := a.run
+	file := a.file
 	d.prefetches[file.MountID]++
 	d.h.Go("readahead", func() {
-		fetched, err := c.Prefetch(d.ctx, file, offset, length, pb.PrefetchReason_PREFETCH_READAHEAD)
+		fetched, err := c.Prefetch(d.ctx, file, offset, length)
 
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -375,11 +291,6 @@ func (a Advice) prefetch(c Cluster, r *run, offset, length int64) {
 		if d.prefetches[file.MountID] == 0 {
 			delete(d.prefetches, file.MountID)
 		}
-
-		if r == nil {
-			return
-		}
-		a.history.fetchedBytes += fetched
 
 		// A range next to the reader proves nothing, because the reader itself may have fetched it.
 		if err != nil || fetched > 0 || offset > r.delivered+firstWindowBytes {

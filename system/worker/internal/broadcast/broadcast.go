@@ -105,8 +105,8 @@ type Read struct {
 	Reader        *proto.Reader // may be nil
 	File          *blockstore.Ref
 	Offset, Bytes int64
-	// Sparse reads are relayed only if their own page is hot, because a relay fetches whole pages.
-	Sparse bool
+	// Short reads are relayed only if their own page is hot, because a relay fetches whole pages.
+	Short bool
 }
 
 // Refer counts a read toward the demand for its page. It returns the relay that should serve the
@@ -169,7 +169,7 @@ func (r *Root) observe(read Read, count bool) (hot bool) {
 		return true
 	}
 
-	if b := r.blocks.Get(id); b != nil && !read.Sparse {
+	if b := r.blocks.Get(id); b != nil && !read.Short {
 		hotAt = b.hotAt
 	}
 	return now.Sub(hotAt).Abs() < hotFor

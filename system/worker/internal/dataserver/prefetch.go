@@ -2,22 +2,19 @@ package dataserver
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
-	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // maxPrefetchRanges bounds the ranges of one Prefetch request. It is much lower than maxRanges
 // because each range is fetched by its own goroutine.
 const maxPrefetchRanges = 256
-
-// maxSpeculativeBytes bounds a speculative range, for which idle blocks are evicted in advance.
-const maxSpeculativeBytes = 64 << 20
 
 // Prefetch implements proto.DataServer. The whole request counts as one read toward
 // Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
@@ -26,6 +23,10 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 	const op = "prefetch"
 	if err := checkBatchSize(op, len(q.Ranges), maxPrefetchRanges); err != nil {
 		return nil, rpc.ToStatus(err)
+	}
+
+	if q.Reason == proto.PrefetchReason_PREFETCH_SPECULATIVE {
+		return s.prefetchSpeculatively(ctx, q.Ranges)
 	}
 
 	turn, err := s.admit(ctx, s.reads, q.Ranges[0].GetFile().GetMountId(), 1)
@@ -58,8 +59,6 @@ func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason pr
 		return 0, err
 	case reason == proto.PrefetchReason_PREFETCH_READAHEAD && r.Offset >= 0 && r.Offset < ref.Length:
 		s.c.Store.ProtectReadahead(ref, r.Offset+min(max(r.Length, 0), ref.Length-r.Offset))
-	case reason == proto.PrefetchReason_PREFETCH_SPECULATIVE:
-		return s.prefetchSpeculatively(ctx, r, ref)
 	}
 
 	copied := s.copyFromHolders(ctx, r)
@@ -88,32 +87,39 @@ func (s *Server) copyFromHolders(ctx context.Context, r *proto.PrefetchRange) (c
 	return copied
 }
 
-// prefetchSpeculatively fetches a range if the store has free or idle space for its missing pages.
+// prefetchSpeculatively serves a request through the fetcher's queue of guesses. That has its own
+// bound, so the request does not count as a read.
 func (s *Server) prefetchSpeculatively(
-	ctx context.Context, r *proto.PrefetchRange, ref *blockstore.Ref,
-) (int64, error) {
-	if r.Length > maxSpeculativeBytes {
-		return 0, dfs.Errorf(dfs.InvalidArgument, "prefetch", ref.Name,
-			"a speculative range has %d bytes: send at most %d", r.Length, maxSpeculativeBytes)
+	ctx context.Context, ranges []*proto.PrefetchRange,
+) (*proto.PrefetchResponse, error) {
+	results := make([]*proto.PrefetchResult, len(ranges))
+	guesses := make([]fetch.Guess, len(ranges))
+	done := s.h.NewEvent()
+	var ended atomic.Int64
+	for i, r := range ranges {
+		guesses[i] = func() bool {
+			fetched := int64(0)
+			err := ctx.Err()
+			if err == nil {
+				fetched, err = s.c.Fetcher.PrefetchSpeculatively(ctx, r.File, r.Offset, r.Length)
+			}
+
+			results[i] = &proto.PrefetchResult{FetchedBytes: fetched, Error: rpc.ErrorToProto(err)}
+			if ended.Add(1) == int64(len(ranges)) {
+				done.Set()
+			}
+			return fetched > 0
+		}
 	}
 
-	missing := int64(0)
-	for at := r.Offset; at >= 0 && at < ref.Length && at-r.Offset < r.Length; {
-		start, end := ref.PageSpan(at)
-		if !s.c.Store.Has(ref, start) {
-			missing += end - start
-		}
-		at = end
+	err := s.c.Fetcher.Enqueue(dfs.MountID(ranges[0].GetFile().GetMountId()), guesses)
+	if err == nil {
+		err = done.Wait(ctx)
 	}
-
-	if missing > 0 {
-		done, ok := s.c.Store.AdmitSpeculative(ref, missing)
-		if !ok {
-			return 0, dfs.Errorf(dfs.ResourceExhausted, "prefetch", ref.Name, "the cache has no free or idle space")
-		}
-		defer done()
+	if err != nil {
+		return nil, rpc.ToStatus(dfs.Wrap(err, "prefetch", ranges[0].GetFile().GetUfsPath()))
 	}
-	return s.c.Fetcher.PrefetchUnread(ctx, r.File, r.Offset, r.Length)
+	return &proto.PrefetchResponse{Results: results}, nil
 }
 
 // maxPlannedBlocks bounds the blocks of one UpdatePlan request.

@@ -3,15 +3,14 @@
 import asyncio
 import weakref
 from collections import deque
-from typing import ClassVar, NamedTuple
+from typing import NamedTuple
 
 from forebay._reader import PIECE_BYTES, OpenFile, Reader
 
-_SPARSE_BYTES = 1 << 20  # A shorter run counts as random.
+_FIRST_BYTES = 1 << 20  # A shorter run from the start gets one piece.
 _SMALL_WINDOW_BYTES = 256 << 10  # Up to this length, the window doubles.
 _SLACK_BYTES = 2 << 20  # the longest gap in a run
 _FILE_BYTES, _PROCESS_BYTES = 64 << 20, 256 << 20  # At these limits, reads request only what they need.
-_SHORT_JUMP_BYTES, _DENSE_JUMPS = 512 << 10, 8  # After that many short jumps, whole pages are fetched.
 
 
 class Piece(NamedTuple):
@@ -29,8 +28,6 @@ class Readahead:
     """
 
     _all: "weakref.WeakSet[Readahead]" = weakref.WeakSet()  # those that hold pieces
-    # The inodes whose footers were read, oldest first. Parquet readers open a file again for its columns.
-    _footers: ClassVar[deque[int]] = deque(maxlen=1024)
 
     def __init__(self, reader: Reader, file: OpenFile) -> None:
         self.loop = asyncio.get_running_loop()
@@ -39,9 +36,6 @@ class Readahead:
         self._pieces: deque[Piece] = deque()  # contiguous
         self._held = 0  # the length of the pieces
         self._end: int | None = None  # where the run ends; None before the first read
-        self._start = 0  # where the run starts
-        self._short_jumps = 0  # at most 2 * _DENSE_JUMPS; halved by each long jump
-        self._dense = False  # whether the last jump was one of many short ones
         self._length = 0  # the bytes that the run has read, less those that it has skipped
         self._from_start = False
 
@@ -53,12 +47,11 @@ class Readahead:
         async with self._lock:
             earned = self._record(start, end, buffered_bytes)
             wanted = min(self._window_end(start, end, earned), self._file.ref.length)
-            sparse = not self._from_start and not self._dense and earned < _SPARSE_BYTES
 
             result = []
             try:
                 while start < end:
-                    self._request(start, end, wanted, sparse)
+                    self._request(start, end, wanted)
                     piece = next(piece for piece in self._pieces if start < piece.end)
                     result.append((piece.start, await piece.data))
                     start = piece.end
@@ -84,40 +77,21 @@ class Readahead:
             consumed = max(min(start - self._end, buffered_bytes), 0)
             gap = max(start - self._end - consumed, 0)
             if gap <= min(max(self._length + consumed, end - start), _SLACK_BYTES):
-                if gap:
-                    self._record_jump(start, end)
                 earned = max(self._length + consumed - gap, 0)
                 self._length = earned + max(end - max(start, self._end), 0)
                 self._end = max(self._end, end)
                 return earned
 
         self.drop()
-        self._record_jump(start, end)
-        if start > 0 and end == self._file.ref.length and not self._dense:
-            self._footers.append(self._file.ref.inode)
 
         # A reader that looks elsewhere first, as for a Parquet footer, needs only parts of the file.
         self._from_start = start == 0 and (self._end is None or self._from_start)
-        self._start, self._end, self._length = start, end, end - start
+        self._end, self._length = end, end - start
         return 0
-
-    def _record_jump(self, start: int, end: int) -> None:
-        """Counts a read that does not begin where the run ends.
-
-        After a footer, only backward reads without a gap are short jumps. Others look like those of a narrow column.
-        """
-        if self._end is None:
-            return
-        if self._file.ref.inode in self._footers.copy():  # Other event loops may append.
-            short = start < self._start <= end
-        else:
-            short = self._start - _SHORT_JUMP_BYTES <= end and start <= self._end + _SHORT_JUMP_BYTES
-        self._short_jumps = min(self._short_jumps + 1, 2 * _DENSE_JUMPS) if short else self._short_jumps // 2
-        self._dense = short and self._short_jumps >= _DENSE_JUMPS
 
     def _window_end(self, start: int, end: int, earned: int) -> int:
         """Returns the offset up to which data should be requested."""
-        if self._from_start and earned < _SPARSE_BYTES:
+        if self._from_start and earned < _FIRST_BYTES:
             return -(-end // PIECE_BYTES) * PIECE_BYTES
         if self._from_start:
             return -(-(end + 2 * max(earned, PIECE_BYTES)) // PIECE_BYTES) * PIECE_BYTES
@@ -127,7 +101,7 @@ class Readahead:
             return end
         return max(start + max(earned // 2, min(earned, _SMALL_WINDOW_BYTES)), end)
 
-    def _request(self, start: int, needed: int, wanted: int, sparse: bool) -> None:
+    def _request(self, start: int, needed: int, wanted: int) -> None:
         """Makes a piece contain start, and requests more up to wanted, within the limits."""
         if self._pieces and self._pieces[-1].end < start:
             self.drop()
@@ -142,7 +116,7 @@ class Readahead:
         at = self._pieces[-1].end if self._pieces else start
         while at < wanted and self._held < _FILE_BYTES:
             stop = min(wanted, (at // PIECE_BYTES + 1) * PIECE_BYTES)
-            data = asyncio.ensure_future(self._reader.read(self._file, at, stop, sparse))
+            data = asyncio.ensure_future(self._reader.read(self._file, at, stop))
             data.add_done_callback(_ignore_error)
             self._pieces.append(Piece(at, stop, data))
             self._held += stop - at

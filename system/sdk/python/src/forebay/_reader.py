@@ -75,7 +75,6 @@ class _Range:
     file: OpenFile
     offset: int
     end: int
-    sparse: bool
     chunks: list[bytes] = field(default_factory=list)
     detours: int = 0  # referrals and failed relays
 
@@ -132,8 +131,8 @@ class Reader:
                 opened.append(e)
         return opened
 
-    async def read(self, file: OpenFile, start: int, end: int, sparse: bool = True) -> bytes:
-        """Returns a range of a file, clipped to its length. sparse means that the data around it is not needed."""
+    async def read(self, file: OpenFile, start: int, end: int) -> bytes:
+        """Returns a range of a file, clipped to its length."""
         end, size, pieces = min(end, file.ref.length), file.ref.block_size, []
         while start < end:
             stop = min(end, (start // size + 1) * size, (start // PIECE_BYTES + 1) * PIECE_BYTES)
@@ -143,7 +142,7 @@ class Reader:
 
         async def piece(start: int, stop: int) -> list[bytes]:
             async with limit:
-                return await self._read_piece(file, start, stop, sparse)
+                return await self._read_piece(file, start, stop)
 
         try:
             return b"".join(chunk for chunks in await gather(piece(*p) for p in pieces) for chunk in chunks)
@@ -153,9 +152,9 @@ class Reader:
             e.filename = file.status.path
             raise
 
-    async def _read_piece(self, file: OpenFile, offset: int, end: int, sparse: bool) -> list[bytes]:
+    async def _read_piece(self, file: OpenFile, offset: int, end: int) -> list[bytes]:
         """Reads a range within one block. After a failure, it continues at another worker."""
-        wanted = _Range(file, offset, end, sparse)
+        wanted = _Range(file, offset, end)
         index, retry = offset // file.ref.block_size, Retry(self._masters.timeout)
         while True:
             if not file.workers.get(index):
@@ -174,11 +173,11 @@ class Reader:
 
     async def _read_with_relays(self, address: str, wanted: _Range) -> None:
         """Completes a read at a worker of its route, or at relays. Only errors of that worker are raised."""
-        sparse = wanted.sparse and wanted.end - wanted.offset < PAGE_BYTES
+        short = wanted.end - wanted.offset < PAGE_BYTES
         while wanted.offset < wanted.end:
             if not wanted.file.may_broadcast or wanted.detours >= MAX_DETOURS:
                 await self._stream(address, wanted)
-            elif relay := self._relays.find(wanted.file.ref, wanted.offset, sparse):
+            elif relay := self._relays.find(wanted.file.ref, wanted.offset, short):
                 try:
                     await self._stream(relay, wanted, relayed=True)
                 except ForebayError:
@@ -191,9 +190,7 @@ class Reader:
         """Makes one call, which completes the read, ends in a referral, or raises an error."""
         ref, referred = wanted.file.ref, False
         length = wanted.end - wanted.offset
-        request = pb.ReadRequest(
-            file=ref, offset=wanted.offset, length=length, sparse=wanted.sparse, reader=reader, relayed=relayed
-        )
+        request = pb.ReadRequest(file=ref, offset=wanted.offset, length=length, reader=reader, relayed=relayed)
         try:
             async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
                 await stream.send_message(request, end=True)
@@ -239,7 +236,7 @@ class Reader:
             if isinstance(file, ForebayError):
                 results[i] = file
             elif 0 < file.ref.length <= min(_SMALL_BYTES, file.ref.block_size) and file.workers[0]:
-                if file.may_broadcast and self._relays.find(file.ref, 0, sparse=False):
+                if file.may_broadcast and self._relays.find(file.ref, 0, short=False):
                     relayed[i] = file
                     continue
                 address, batched[i] = self.order(file.workers[0])[0], file
@@ -274,7 +271,7 @@ class Reader:
                 async with limit:
                     if i in relayed:
                         with suppress(ForebayError):  # The file may have changed since it was opened.
-                            return await self.read(relayed[i], 0, relayed[i].ref.length, sparse=False)
+                            return await self.read(relayed[i], 0, relayed[i].ref.length)
                     return await self.read_path(paths[i])
             except ForebayError as e:
                 return e

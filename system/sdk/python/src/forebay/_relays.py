@@ -60,12 +60,12 @@ class Relays:
         while len(self._referrals) > _MAX_REFERRALS:
             self._referrals.popitem(last=False)
 
-    def find(self, ref: Message, offset: int, sparse: bool) -> str | None:
-        """Returns a relay's address. Relays fetch whole pages, so a sparse read gets one only for a hot page."""
+    def find(self, ref: Message, offset: int, short: bool) -> str | None:
+        """Returns a relay's address. Relays fetch whole pages, so a short read gets one only for a hot page."""
         if not self._referrals:
             return None
         page, block, file = _spans(ref, offset)
-        for span in (page,) if sparse else (block, file):
+        for span in (page,) if short else (block, file):
             address, until = self._referrals.get(span, ("", 0.0))
             if self._failed.get(address, 0) <= time.monotonic() < until:
                 return address

@@ -4,8 +4,8 @@
 // packages dataserver and peers.
 //
 // A miss fetches a run of contiguous missing pages with one ranged read. Clients implement
-// readahead with Prefetch. A sparse read fetches only its own bytes, which stay in memory as
-// fragments until their page is cached (fragments.go).
+// readahead with Prefetch. A short read fetches only its own bytes, which stay in memory as
+// fragments (fragments.go), until misses show that its page or file is in demand (demand.go).
 //
 // # Invariants
 //
@@ -32,6 +32,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
@@ -97,6 +98,8 @@ type Fetcher struct {
 	mu         sync.Mutex
 	inFlight   map[pageKey]*pageFetch
 	fragments  fragmentCache
+	demands    flow.RecentMap[dfs.FileVersion, *fileDemand]
+	queues     map[dfs.MountID]*guessQueue
 	holders    []*reader // readers that hold memory
 	waiting    int       // readers that are waiting for memory
 	reclaiming bool      // whether the reclaim goroutine is running
@@ -125,11 +128,12 @@ func New(h host.Host, c Config) *Fetcher {
 		memory:         overload.NewBulkhead[dfs.MountID](h, c.MaxBytes),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
 		promotionSlots: host.NewSemaphore(h, 2), inFlight: map[pageKey]*pageFetch{},
+		queues: map[dfs.MountID]*guessQueue{},
 	}
 
 	f.fragments.limit = c.MaxBytes / 2
 	f.fragments.pages.Limit = maxHistoryEntries
-	f.fragments.files.Limit = maxHistoryEntries
+	f.demands.Limit = maxHistoryEntries
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }
@@ -187,7 +191,7 @@ type Request struct {
 	Offset, Length int64
 	ReadType       dfs.ReadType
 	CachedOnly     bool
-	Sparse         bool // see proto.ReadRequest
+	MaybeMapped    bool // see proto.ReadRequest
 	Role           Role
 	Ancestors      []string // with ForPeer; see proto.ReadForPeerRequest
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"hash/crc32"
 	"slices"
-	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -16,29 +15,16 @@ import (
 )
 
 // The block store caches whole pages, but a page is far more than a random read needs: a column of
-// a Parquet file may have a few kilobytes in each. So a sparse read fetches only its own bytes, and
+// a Parquet file may have a few kilobytes in each. So a short read fetches only its own bytes, and
 // they stay in memory as fragments, where later reads find them. Fragments that cover a page are
 // cached as that page, without another request.
-//
-// Small requests must not go on forever, because each costs money and a round trip. A sparse read
-// therefore fetches whole pages if fragmentsPayOff finds that the page or its file is in demand.
 
 const (
 	// minSparseFileBytes is the size up to which a file is always fetched in pages.
 	minSparseFileBytes = 4 << 20
-	// maxSparseReadBytes is the length above which a read is always fetched in pages. They are then
+	// maxShortReadBytes is the length above which a read is always fetched in pages. They are then
 	// at most twice as long.
-	maxSparseReadBytes = 2 * dfs.PageSizeBytes
-	// maxPageFragments is the number of fragments that are fetched of one page.
-	maxPageFragments = 16
-	// A visit is the fetches of a page within visitTime of the first. A scan of some columns visits
-	// each page once, while a reader of shuffled records keeps returning. Fragments are fetched
-	// during the first maxPageVisits visits.
-	visitTime     = time.Second
-	maxPageVisits = 2
-	// Once the fragments of a file add up to its length divided by maxFileShare, pages are fetched.
-	// This covers files that have more pages than the history holds.
-	maxFileShare = 3
+	maxShortReadBytes = 2 * dfs.PageSizeBytes
 
 	// minFragmentBytes is the least that a fragment counts toward the memory limit.
 	minFragmentBytes = 4 << 10
@@ -64,8 +50,6 @@ type fragment struct {
 type sparsePage struct {
 	fingerprint string      // of the object that the fragments came from
 	fragments   []*fragment // in order of start, including evicted ones
-	visits      int
-	visitStart  time.Time
 }
 
 // fragmentCache holds a fetcher's fragments and their history. It is guarded by the fetcher's mu.
@@ -74,7 +58,6 @@ type fragmentCache struct {
 	queue        []*fragment // the oldest is first, and is evicted when bytes exceeds limit
 
 	pages flow.RecentMap[pageKey, *sparsePage]
-	files flow.RecentMap[dfs.FileVersion, int64] // the bytes that were fetched as fragments
 }
 
 // keep stores a fragment's data, and evicts the oldest fragments that exceed the limit.
@@ -168,10 +151,10 @@ func (f *Fetcher) verified(g *fragment) ([]byte, error) {
 	return nil, nil
 }
 
-// fetchFragments fetches the next bytes of a sparse read with one request, and delivers them. It
+// fetchFragments fetches the next bytes of a short read with one request, and delivers them. It
 // returns false if the caller should fetch whole pages instead.
 func (r *reader) fetchFragments() (fetched bool, err error) {
-	if !r.wantsFragments() {
+	if wholePage := r.noteMiss(); wholePage || !r.wantsFragments() {
 		return false, nil
 	}
 
@@ -200,22 +183,22 @@ func (r *reader) fetchFragments() (fetched bool, err error) {
 	return true, nil
 }
 
-// wantsFragments reports whether the read is sparse and short, and its pages would be much longer.
-func (r *reader) wantsFragments() bool {
-	if !r.q.Sparse || r.ref.Pinned || r.bypass {
-		return false
-	}
-
+// isShort reports whether the read is short, and its pages would be much longer.
+func (r *reader) isShort() bool {
 	first, _ := r.ref.PageSpan(r.q.Offset)
 	_, last := r.ref.PageSpan(r.end - 1)
-	if length := r.end - r.q.Offset; length > maxSparseReadBytes || last-first <= length+length/4 {
-		return false
-	}
-	return r.ref.Length > minSparseFileBytes || buggifySparseSmallFile.Taken(r.f.h)
+	length := r.end - r.q.Offset
+	return length <= maxShortReadBytes && last-first > length+length/4
+}
+
+// wantsFragments reports whether the read and its file are suited to fragments.
+func (r *reader) wantsFragments() bool {
+	return r.isShort() && !r.ref.Pinned && !r.bypass &&
+		(r.ref.Length > minSparseFileBytes || buggifySparseSmallFile.Taken(r.f.h))
 }
 
 // registerFragments registers a contiguous run of fragments from r.next, one for each page. It
-// stops at a page that is cached, in flight, or better fetched whole. The result raced reports that
+// stops at a page that is cached, is in flight, or has missed before. The result raced reports that
 // another reader has just registered the first bytes.
 func (r *reader) registerFragments() (run []*fragment, raced bool) {
 	f, c := r.f, &r.f.fragments
@@ -232,36 +215,18 @@ func (r *reader) registerFragments() (run []*fragment, raced bool) {
 			return run, true
 		}
 
-		now := f.h.Now()
-		if p.visits == 0 || now.Sub(p.visitStart) >= visitTime {
-			p.visits++
-			p.visitStart = now
-		}
-
-		g := &fragment{start: at, end: min(end, r.end), ready: f.h.NewEvent()}
-		fileBytes := c.files.Get(r.ref.File)
-		if f.inFlight[key] != nil || f.c.Store.Has(r.ref, start) || !r.fragmentsPayOff(p, g, fileBytes) {
+		if f.inFlight[key] != nil || f.c.Store.Has(r.ref, start) || (len(run) > 0 && len(p.fragments) > 0) {
 			break
 		}
 
+		g := &fragment{start: at, end: min(end, r.end), ready: f.h.NewEvent()}
 		p.fragments = append(p.fragments, g)
 		slices.SortStableFunc(p.fragments, func(a, b *fragment) int { return cmp.Compare(a.start, b.start) })
 		c.pages.Put(key, p)
-		c.files.Put(r.ref.File, fileBytes+g.end-g.start)
 		run = append(run, g)
 		at = g.end
 	}
 	return run, false
-}
-
-// fragmentsPayOff reports whether to fetch g rather than its page p. fileBytes of the file have
-// been fetched as fragments. The caller must hold mu.
-func (r *reader) fragmentsPayOff(p *sparsePage, g *fragment, fileBytes int64) bool {
-	fetchedBefore := slices.ContainsFunc(p.fragments, func(old *fragment) bool {
-		return old.start < g.end && g.start < old.end && old.data == nil && old.ready.IsSet()
-	})
-	return !fetchedBefore && len(p.fragments) < maxPageFragments && p.visits <= maxPageVisits &&
-		fileBytes < r.ref.Length/maxFileShare
 }
 
 // fetchRun reads a run of fragments from the block's holders or the under store.

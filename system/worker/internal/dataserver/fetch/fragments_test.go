@@ -13,75 +13,82 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
-// sparseRead reads a range sparsely, and checks how many bytes that fetches.
-func (f *fixture) sparseRead(offset, length, want int64) {
+// shortRead reads a range, and checks how many bytes that fetches, including those fetched ahead.
+func (f *fixture) shortRead(offset, length, want int64) {
+	f.Helper()
+	f.fetches(fetch.Request{Offset: offset, Length: length}, want)
+}
+
+// fault is like shortRead for a page fault.
+func (f *fixture) fault(offset, want int64) {
+	f.Helper()
+	f.fetches(fetch.Request{Offset: offset, Length: faultBytes, MaybeMapped: true}, want)
+}
+
+const faultBytes = 256 << 10
+
+func (f *fixture) fetches(q fetch.Request, want int64) {
 	f.Helper()
 	before := f.fetcher.Counters.BytesFetched.Load()
-	if _, err := f.read(fetch.Request{Offset: offset, Length: length, Sparse: true}); err != nil {
+	if _, err := f.read(q); err != nil {
 		f.Fatal(err)
 	}
+
+	time.Sleep(time.Second)
 	if got := f.fetcher.Counters.BytesFetched.Load() - before; got != want {
-		f.Errorf("reading %d+%d fetched %d bytes, want %d", offset, length, got, want)
+		f.Errorf("reading %d+%d fetched %d bytes, want %d", q.Offset, q.Length, got, want)
 	}
 }
 
-// TestSparseReads checks when a sparse read fetches only its own bytes, and when whole pages.
-func TestSparseReads(t *testing.T) {
+// TestShortReads checks when a short read fetches only its own bytes, and when whole pages.
+func TestShortReads(t *testing.T) {
 	testenv.RunVirtual(t, "fetched once", func(t *testing.T) {
 		f := setup(t, 8*mib, nil)
-		f.sparseRead(mib-100, 300, 300)
-		f.sparseRead(mib-100, 300, 0)
-		f.sparseRead(mib+50, 200, 50)
+		f.shortRead(mib-100, 300, 300)
+		f.shortRead(mib-100, 300, 0)
+		f.shortRead(mib+50, 200, 50)
 		if opens := f.ufs.opens.Load(); opens != 2 {
 			t.Errorf("%d requests, want 2", opens)
 		}
 	})
 
-	testenv.RunVirtual(t, "most of a page", func(t *testing.T) { setup(t, 8*mib, nil).sparseRead(100, 900_000, mib) })
-	testenv.RunVirtual(t, "long", func(t *testing.T) { setup(t, 8*mib, nil).sparseRead(mib-1, 2*mib+2, 4*mib) })
-	testenv.RunVirtual(t, "small file", func(t *testing.T) { setup(t, 4*mib, nil).sparseRead(100, 100, mib) })
+	testenv.RunVirtual(t, "most of a page", func(t *testing.T) { setup(t, 8*mib, nil).shortRead(100, 900_000, mib) })
+	testenv.RunVirtual(t, "long", func(t *testing.T) { setup(t, 8*mib, nil).shortRead(mib-1, 2*mib+2, 4*mib) })
+	testenv.RunVirtual(t, "small file", func(t *testing.T) { setup(t, 4*mib, nil).shortRead(100, 100, mib) })
 
 	testenv.RunVirtual(t, "pinned", func(t *testing.T) {
 		f := setup(t, 8*mib, nil)
 		f.ref.Pinned = true
-		f.sparseRead(100, 100, mib)
+		f.shortRead(100, 100, mib)
 	})
 
 	testenv.RunVirtual(t, "many fragments", func(t *testing.T) {
 		f := setup(t, 8*mib, nil)
 		for i := range int64(16) {
-			f.sparseRead(i*1000, 10, 10)
+			f.shortRead(i*1000, 10, 10)
 		}
-		f.sparseRead(500_000, 10, mib)
+		f.shortRead(500_000, 10, mib)
 	})
 
-	testenv.RunVirtual(t, "third visit", func(t *testing.T) {
-		f := setup(t, 8*mib, nil)
-		for i, want := range []int64{10, 10, mib, 0} {
-			f.sparseRead(int64(i)*1000, 10, want)
-			time.Sleep(time.Second)
-		}
-	})
-
-	testenv.RunVirtual(t, "a third of the file", func(t *testing.T) {
-		f := setup(t, 6*mib, nil)
-		for page := range int64(5) {
-			f.sparseRead(page*mib, 420_000, 420_000)
-		}
-		f.sparseRead(5*mib, 10, mib)
+	testenv.RunVirtual(t, "a return to the page", func(t *testing.T) {
+		f := setup(t, 32*mib, nil)
+		f.shortRead(5000, 10, 10)
+		f.shortRead(1000, 10, mib)
+		f.shortRead(mib+1000, 10, mib) // The neighbor needs no second miss.
+		f.shortRead(3*mib+1000, 10, 10)
 	})
 
 	testenv.RunVirtual(t, "evicted", func(t *testing.T) {
 		f := setup(t, 8*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = mib })
-		f.sparseRead(0, 300_000, 300_000)
-		f.sparseRead(mib, 300_000, 300_000)
-		f.sparseRead(0, 300_000, mib)
+		f.shortRead(0, 300_000, 300_000)
+		f.shortRead(mib, 300_000, 300_000)
+		f.shortRead(0, 300_000, mib)
 	})
 
 	testenv.RunVirtual(t, "assembled", func(t *testing.T) {
 		f := setup(t, 8*mib, nil)
-		for _, quarter := range []int64{2, 0, 3, 1} {
-			f.sparseRead(mib+quarter*mib/4, mib/4, mib/4)
+		for _, quarter := range []int64{0, 1, 2, 3} {
+			f.shortRead(mib+quarter*mib/4, mib/4, mib/4)
 		}
 		testenv.Eventually(t, "the page is cached", func() error {
 			_, err := f.read(fetch.Request{Offset: mib, Length: mib, CachedOnly: true})
@@ -90,31 +97,75 @@ func TestSparseReads(t *testing.T) {
 	})
 }
 
-// TestSparseReadOfChangedObject checks that a fragment of another version is neither returned nor
-// remembered.
-func TestSparseReadOfChangedObject(t *testing.T) {
-	testenv.Virtual(t, testSparseReadOfChangedObject)
+// TestFileInDemand checks when random reads cause a block to be fetched ahead.
+func TestFileInDemand(t *testing.T) {
+	const length, block = 32 * mib, 16 * mib
+	open := func(t *testing.T, length, capacity int64) *fixture {
+		f := setup(t, length, func(_ *fetch.Config, s *blockstore.Config) { s.Tiers[0].CapacityBytes = capacity })
+		f.ref.BlockSize = block
+		return f
+	}
+
+	testenv.RunVirtual(t, "repeated pages", func(t *testing.T) {
+		f := open(t, length, 4*length)
+		for i, want := range []int64{mib, mib, mib, block - 3*mib} {
+			f.shortRead(int64(i)*3*mib+5000, 10, 10)
+			f.shortRead(int64(i)*3*mib+1000, 10, want)
+		}
+		f.shortRead(length-100, 10, block)
+	})
+
+	testenv.RunVirtual(t, "a column", func(t *testing.T) {
+		f := open(t, length, 4*length)
+		for at := int64(0); at < length; at += mib / 8 {
+			f.shortRead(at, 10_000, 10_000)
+		}
+	})
+
+	testenv.RunVirtual(t, "scattered faults", func(t *testing.T) {
+		f := open(t, length, 4*length)
+		f.fault(20*mib, faultBytes)
+		f.fault(25*mib, faultBytes)
+		f.fault(3*mib, block)
+	})
+
+	testenv.RunVirtual(t, "a slice", func(t *testing.T) {
+		f := open(t, length, 4*length)
+		f.fault(20*mib, faultBytes)
+		f.fault(20*mib+faultBytes, mib)
+		f.fault(21*mib, mib)
+	})
+
+	testenv.RunVirtual(t, "a small mapped file", func(t *testing.T) { open(t, 6*mib, length).fault(2*mib, 6*mib) })
+	testenv.RunVirtual(t, "a header", func(t *testing.T) { open(t, 6*mib, length).fault(0, mib) })
+	testenv.RunVirtual(t, "a small cache", func(t *testing.T) { open(t, 6*mib, 10*mib).fault(2*mib, faultBytes) })
 }
 
-func testSparseReadOfChangedObject(t *testing.T) {
+// TestShortReadOfChangedObject checks that a fragment of another version is neither returned nor
+// remembered.
+func TestShortReadOfChangedObject(t *testing.T) {
+	testenv.Virtual(t, testShortReadOfChangedObject)
+}
+
+func testShortReadOfChangedObject(t *testing.T) {
 	f := setup(t, 8*mib, nil)
-	f.sparseRead(0, 100, 100)
+	f.shortRead(0, 100, 100)
 
 	f.content = make([]byte, 8*mib)
 	changed := ufstest.Put(t.Context(), t, f.ufs.Store, "dir/file", f.content)
-	if _, err := f.read(fetch.Request{Offset: 200, Length: 100, Sparse: true}); !dfs.IsKind(err, dfs.Stale) {
+	if _, err := f.read(fetch.Request{Offset: 200, Length: 100}); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("got %v, want Stale", err)
 	}
 
 	f.ref.Fingerprint = changed.Fingerprint
-	f.sparseRead(0, 300, 300)
+	f.shortRead(0, 300, 300)
 }
 
-// TestSparseReadersShare checks that concurrent readers of one range cause one request, and that
+// TestShortReadersShare checks that concurrent readers of one range cause one request, and that
 // readers of any ranges get the right bytes while fragments are evicted.
-func TestSparseReadersShare(t *testing.T) { testenv.Virtual(t, testSparseReadersShare) }
+func TestShortReadersShare(t *testing.T) { testenv.Virtual(t, testShortReadersShare) }
 
-func testSparseReadersShare(t *testing.T) {
+func testShortReadersShare(t *testing.T) {
 	f := setup(t, 32*mib+5, func(c *fetch.Config, _ *blockstore.Config) { c.MaxBytes = 2 * mib })
 	f.ufs.delay = time.Millisecond
 
@@ -133,12 +184,12 @@ func testSparseReadersShare(t *testing.T) {
 		wg.Wait()
 	}
 
-	together(func(*rand.Rand) fetch.Request { return fetch.Request{Offset: 77, Length: 5000, Sparse: true} }, 1)
+	together(func(*rand.Rand) fetch.Request { return fetch.Request{Offset: 77, Length: 5000} }, 1)
 	if opens := f.ufs.opens.Load(); opens != 1 {
 		t.Errorf("%d requests, want 1", opens)
 	}
 
 	together(func(rng *rand.Rand) fetch.Request {
-		return fetch.Request{Offset: rng.Int64N(f.ref.Length), Length: rng.Int64N(300_000), Sparse: true}
+		return fetch.Request{Offset: rng.Int64N(f.ref.Length), Length: rng.Int64N(300_000)}
 	}, 40)
 }

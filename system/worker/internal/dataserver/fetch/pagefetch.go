@@ -169,7 +169,7 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	}
 }
 
-// start fetches a run of contiguous pages in a new goroutine. The goroutine uses the trace span of
+// start fetches a run of contiguous pages, usually in a new goroutine. It uses the trace span of
 // request but ignores its cancellation, so canceling one reader does not affect others that wait
 // for the same pages. Every fetch of the run is completed, with a page or an error.
 func (f *Fetcher) start(
@@ -183,25 +183,36 @@ func (f *Fetcher) start(
 
 	own := *ref
 	traced := tracing.Continue(f.ctx, request)
-	err := f.group.Go(f.ctx, name, func() error {
-		run := f.fetchFromPeers(traced, m, &own, run, from)
-		if len(run) == 0 {
-			return nil
-		}
+	if from.inline {
+		f.fetchRun(traced, m, &own, run, from)
+		return
+	}
 
-		if err := f.fetchSlots.Acquire(f.ctx, own.Mount, 1); err != nil {
-			f.failRun(run, stoppingError())
-			return nil
-		}
-		defer f.fetchSlots.Release(own.Mount, 1)
-		ctx, cancel := f.h.WithTimeout(traced, f.c.Timeout)
-		defer cancel()
-		f.fetch(ctx, m, &own, run)
+	err := f.group.Go(f.ctx, name, func() error {
+		f.fetchRun(traced, m, &own, run, from)
 		return nil
 	})
 	if err != nil {
 		f.failRun(run, stoppingError())
 	}
+}
+
+// fetchRun fetches a run from peers, and what they lack from the under store.
+func (f *Fetcher) fetchRun(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin) {
+	run = f.fetchFromPeers(ctx, m, ref, run, from)
+	if len(run) == 0 {
+		return
+	}
+
+	if err := f.fetchSlots.Acquire(f.ctx, ref.Mount, 1); err != nil {
+		f.failRun(run, stoppingError())
+		return
+	}
+	defer f.fetchSlots.Release(ref.Mount, 1)
+
+	ctx, cancel := f.h.WithTimeout(ctx, f.c.Timeout)
+	defer cancel()
+	f.fetch(ctx, m, ref, run)
 }
 
 // stoppingError returns the error for reads on a closed fetcher. Unavailable makes clients try

@@ -19,6 +19,8 @@ const maxPeerFetches = 4096
 type origin struct {
 	ancestors []string // in a broadcast tree; they replace the holders
 	only      string   // the address of a peer that is the only source
+	// inline makes the caller's own goroutine fetch the run, which saves growing a new stack.
+	inline bool
 }
 
 // fetchFromPeers fetches what it can of a run from other workers. It returns the pages that are

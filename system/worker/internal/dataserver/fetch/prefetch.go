@@ -44,6 +44,49 @@ func (f *Fetcher) PrefetchUnread(ctx context.Context, file *proto.FileRef, offse
 	return f.prefetch(ctx, file, ref, offset, length, origin{})
 }
 
+// maxSpeculativeBytes bounds a speculative range, for which idle blocks are evicted in advance.
+const maxSpeculativeBytes = 64 << 20
+
+// PrefetchSpeculatively is like PrefetchUnread, but returns ResourceExhausted unless the store has
+// free or idle space. It is meant for a Guess, because ctx does not interrupt a fetch.
+func (f *Fetcher) PrefetchSpeculatively(ctx context.Context, file *proto.FileRef, offset, length int64) (int64, error) {
+	ref, err := Ref(file)
+	if err != nil {
+		return 0, err
+	}
+
+	ref.Prefetched = true
+	return f.speculate(ctx, file, ref, offset, length)
+}
+
+// speculate fetches a range if the store has free or idle space for its missing pages.
+func (f *Fetcher) speculate(
+	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, offset, length int64,
+) (int64, error) {
+	if length > maxSpeculativeBytes {
+		return 0, dfs.Errorf(dfs.InvalidArgument, "prefetch", ref.Name,
+			"a speculative range has %d bytes: send at most %d", length, maxSpeculativeBytes)
+	}
+
+	missing := int64(0)
+	for at := offset; at >= 0 && at < ref.Length && at-offset < length; {
+		start, end := ref.PageSpan(at)
+		if !f.c.Store.Has(ref, start) {
+			missing += end - start
+		}
+		at = end
+	}
+
+	if missing > 0 {
+		done, ok := f.c.Store.AdmitSpeculative(ref, missing)
+		if !ok {
+			return 0, dfs.Errorf(dfs.ResourceExhausted, "prefetch", ref.Name, "the cache has no free or idle space")
+		}
+		defer done()
+	}
+	return f.prefetch(ctx, file, ref, offset, length, origin{inline: true})
+}
+
 func (f *Fetcher) prefetch(
 	ctx context.Context, file *proto.FileRef, ref *blockstore.Ref, offset, length int64, from origin,
 ) (fetched int64, err error) {

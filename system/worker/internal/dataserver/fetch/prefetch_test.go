@@ -40,7 +40,7 @@ func TestPrefetch(t *testing.T) { testenv.Virtual(t, testPrefetch) }
 func testPrefetch(t *testing.T) {
 	const size = 20*mib + 777
 	f := setup(t, size, nil)
-	f.ok(fetch.Request{Offset: 6 * mib, Length: 1})
+	f.ok(fetch.Request{Offset: 6 * mib, Length: mib})
 	f.waitIdle()
 
 	before := f.cachedBytes()
