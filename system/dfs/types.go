@@ -332,3 +332,7 @@ type Quota struct {
 	Inodes int64 `json:"inodes"` // files and directories
 	Bytes  int64 `json:"bytes"`  // the sum of the files' lengths, regardless of replication
 }
+
+// IsShortRead reports whether a read suggests that its program needs only parts of the file. Most
+// programs begin with short reads of the first page, so those do not count.
+func IsShortRead(offset, length int64) bool { return length < PageSizeBytes && offset >= PageSizeBytes }

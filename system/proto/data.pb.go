@@ -773,7 +773,7 @@ type ReadRequest struct {
 	CachedOnly  bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
 	ExtraRanges []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
 	// The read may be a page fault: it comes from a kernel, and not after a read of the file's footer.
-	// The worker then fetches whole pages and blocks after fewer misses.
+	// The worker then fetches whole pages and extents after fewer misses, and the first page at once.
 	MaybeMapped bool `protobuf:"varint,7,opt,name=maybe_mapped,json=maybeMapped,proto3" json:"maybe_mapped,omitempty"`
 	// If set, the worker may send the reader to a relay. See ReadResponse.relay.
 	Reader *Reader `protobuf:"bytes,8,opt,name=reader,proto3" json:"reader,omitempty"`

@@ -141,7 +141,7 @@ func (s *rangeStream) receive() error {
 	if s.page.Relay != nil && length == 0 {
 		return errReferred
 	}
-	if !s.request.Relayed && s.request.Length >= dfs.PageSizeBytes {
+	if !s.request.Relayed && !dfs.IsShortRead(s.request.Offset, s.request.Length) {
 		s.content.fromRootBytes.Add(length)
 	}
 
@@ -321,7 +321,7 @@ func (r *rangeReader) open() error {
 
 // openRelay opens a stream to the range's relay, if it has one.
 func (r *rangeReader) openRelay() {
-	w := r.content.relayFor(r.readType, r.next, r.end-r.next < dfs.PageSizeBytes)
+	w := r.content.relayFor(r.readType, r.next, dfs.IsShortRead(r.next, r.end-r.next))
 	if w == nil || r.direct {
 		return
 	}

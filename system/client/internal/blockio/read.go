@@ -71,7 +71,7 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 		}
 
 		ahead := t.newRangeReader(streams.ctx, r.offset, r.advice.StreamEnd, readType)
-		ahead.maybeMapped = r.f.o.ForKernel && !r.advice.AfterFooter
+		ahead.maybeMapped = (r.f.o.ForKernel || r.offset == 0) && !r.advice.AfterFooter
 		needed := r.end
 		if r.partial {
 			needed = min(needed, r.offset-r.offset%dfs.PageSizeBytes+dfs.PageSizeBytes)

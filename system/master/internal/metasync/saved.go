@@ -46,6 +46,7 @@ func (s *Syncer) SaveTimes(ctx context.Context) {
 }
 
 // RecallTimes makes the logged times of p and its parent count, unless this leader has its own.
+// Times after the start of this epoch are from a clock that was ahead.
 func (s *Syncer) RecallTimes(p dfs.Path) {
 	for _, p := range []dfs.Path{p, p.Parent()} {
 		if !s.listingOf(p).began.IsZero() {
@@ -53,7 +54,7 @@ func (s *Syncer) RecallTimes(p dfs.Path) {
 		}
 
 		if dir, mount := s.loadedDirectory(p); dir != nil {
-			if saved, ok := s.m.SyncTimeOf(dir.ID, mount); ok {
+			if saved, ok := s.m.SyncTimeOf(dir.ID, mount); ok && saved.Began.Before(s.created) {
 				probeRecalled.Reached(s.h)
 				s.recall(p, listingTime{began: saved.Began, unchangedSince: saved.UnchangedSince})
 			}

@@ -76,7 +76,8 @@ type Times struct {
 	listings flow.RecentMap[Target, listingTime]
 	unsaved  map[dfs.Path]bool      // the directories whose listings have changed since SaveTimes
 	moves    map[dfs.Path]time.Time // earlier times at or below these paths describe other entries
-	reset    time.Time              // syncs that began earlier are not recorded
+	created  time.Time
+	reset    time.Time // syncs that began earlier are not recorded
 }
 
 // listingTime describes the last complete listing of a directory or tree.
@@ -89,7 +90,8 @@ type listingTime struct {
 // newTimes returns Times in which everything is due.
 func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
 	return &Times{
-		h: h, mounts: mounts, moves: map[dfs.Path]time.Time{}, unsaved: map[dfs.Path]bool{},
+		h: h, mounts: mounts, created: h.Now(),
+		moves: map[dfs.Path]time.Time{}, unsaved: map[dfs.Path]bool{},
 		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
 		listings: flow.RecentMap[Target, listingTime]{Limit: maxSyncTimes},
 	}
@@ -221,7 +223,7 @@ func (t *Times) MarkSynced(target Target, began time.Time) {
 
 func (t *Times) putListingLocked(target Target, l listingTime) {
 	t.listings.Put(target, l)
-	if target.Scope == Children && len(t.unsaved) < maxUnsaved {
+	if mount, _ := t.mounts().Resolve(target.Path); target.Scope == Children && keepsTimes(mount) && len(t.unsaved) < maxUnsaved {
 		t.unsaved[target.Path] = true
 	}
 }

@@ -29,14 +29,19 @@ func (s *SyncTime) encode() []byte {
 // PutSyncTimes proposes the given times, except for directories that are gone. It does not wait for
 // the commit. It looks up every directory under the evaluator's lock, so callers should pass few.
 func (e *Evaluator) PutSyncTimes(ctx context.Context, times []SyncTime) error {
+	values := make([][]byte, len(times))
+	for i := range times {
+		values[i] = times[i].encode()
+	}
+
 	_, err := e.do(ctx, Request{}, nil, func(t *txn) error {
-		for _, s := range times {
+		for i, s := range times {
 			dir, err := inodeByID(e.view, e.view.Record, s.Dir)
 			if err != nil {
 				return err
 			}
 			if dir != nil {
-				t.putRecord(inodestore.TableSyncTime, idKey(uint64(s.Dir)), s.encode())
+				t.putRecord(inodestore.TableSyncTime, idKey(uint64(s.Dir)), values[i])
 			}
 		}
 		return nil

@@ -31,15 +31,18 @@ const (
 	// maxDemands limits the directories and trees whose lookups are counted.
 	maxDemands = 200_000
 
-	// A listing that lookups have paid for pays for siblingFactor times as many pages of its
-	// siblings, which are then listed at their first lookup. A job reads them alike.
-	siblingFactor = 64
+	// Once lookups have paid for the listings of two siblings, each such listing pays for
+	// siblingPages of the others, which are then listed at their first lookup. A job reads them alike.
+	siblingPages    = 64
+	maxSiblingPages = 256
 
 	// A read waits for a listing that will answer it, until that has run for this long. The limit
 	// for a directory leaves time for a lookup before stallThreshold. That for a tree is lower,
-	// because one of its directories can be listed much sooner.
-	directoryWait = 7 * time.Second
-	treeWait      = 2 * time.Second
+	// because one of its directories can be listed much sooner. A read does not wait for more
+	// than maxAwaitedPages, which take longer than either.
+	maxAwaitedPages = 256
+	directoryWait   = 7 * time.Second
+	treeWait        = 2 * time.Second
 )
 
 // demand decides when one listing should replace many lookups. It is safe for concurrent use.
@@ -55,7 +58,7 @@ type demand struct {
 // prepaid is what the subdirectories of one directory may list without further lookups.
 type prepaid struct {
 	pages int
-	at    time.Time
+	at    time.Time // when a subdirectory last paid for itself
 }
 
 // targetDemand is the demand for a listing of one directory or tree.
@@ -87,7 +90,10 @@ type listing struct {
 
 // timeout returns how much longer a read should wait for l. It need not be positive.
 func (l *listing) timeout(now time.Time) time.Duration {
-	if l.Scope == metasync.Tree {
+	switch {
+	case l.pages > maxAwaitedPages:
+		return 0
+	case l.Scope == metasync.Tree:
 		return treeWait - now.Sub(l.began).Abs()
 	}
 	return directoryWait - now.Sub(l.began).Abs()
@@ -201,9 +207,13 @@ func (d *demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 func (d *demand) pay(target metasync.Target, t *targetDemand, q metasync.Query, now time.Time) (pages int, paid bool) {
 	parent := target.Path.Parent()
 	siblings := d.prepaid.Get(parent)
-	if target.Scope == metasync.Tree || now.Sub(siblings.at).Abs() > dfs.MinAutoSync {
+	mount, _ := d.state.Mounts().Resolve(target.Path)
+	hasSiblings := target.Scope == metasync.Children && mount != nil && target.Path != mount.Path
+	recent := hasSiblings && now.Sub(siblings.at).Abs() < dfs.MinAutoSync
+	if !recent {
 		siblings.pages = 0
 	}
+
 	if t.lookups < t.needed && siblings.pages == 0 {
 		return 0, false
 	}
@@ -216,8 +226,10 @@ func (d *demand) pay(target metasync.Target, t *targetDemand, q metasync.Query, 
 
 	t.needed = t.lookupsNeeded(target, pages, now)
 	switch {
-	case t.lookups >= t.needed && target.Scope == metasync.Children:
-		d.prepaid.Put(parent, prepaid{siblings.pages + siblingFactor*pages, now})
+	case t.lookups >= t.needed && recent:
+		d.prepaid.Put(parent, prepaid{min(siblings.pages+siblingPages, maxSiblingPages), now})
+	case t.lookups >= t.needed && hasSiblings:
+		d.prepaid.Put(parent, prepaid{at: now})
 	case t.lookups >= t.needed:
 	case pages <= siblings.pages:
 		d.prepaid.Put(parent, prepaid{siblings.pages - pages, siblings.at})
@@ -230,7 +242,8 @@ func (d *demand) pay(target metasync.Target, t *targetDemand, q metasync.Query, 
 // Announce makes reads wait for a listing of target that the caller is about to run, until it calls
 // done.
 func (d *demand) Announce(target metasync.Target) (done func()) {
-	l := &listing{Target: target, began: d.h.Now(), done: d.h.NewEvent()}
+	pages, _ := d.estimate(target, 0, true)
+	l := &listing{Target: target, pages: pages, began: d.h.Now(), done: d.h.NewEvent()}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 

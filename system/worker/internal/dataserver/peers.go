@@ -131,6 +131,6 @@ func (s *Server) refer(
 	_, end := ref.PageSpan(offset)
 	return s.c.Root.Refer(ctx, broadcast.Read{
 		Reader: reader, File: ref, Offset: offset, Bytes: min(end-offset, r.Length-(offset-r.Offset)),
-		Short: r.Length < dfs.PageSizeBytes,
+		Short: dfs.IsShortRead(r.Offset, r.Length),
 	})
 }

@@ -13,11 +13,11 @@ import (
 )
 
 // maxPrefetchRanges bounds the ranges of one Prefetch request. It is much lower than maxRanges
-// because each range is fetched by its own goroutine.
+// because each range may be fetched by its own goroutine.
 const maxPrefetchRanges = 256
 
-// Prefetch implements proto.DataServer. The whole request counts as one read toward
-// Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
+// Prefetch implements proto.DataServer. Unless it is speculative, the request counts as one read
+// toward Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
 // succeeds or fails independently.
 func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto.PrefetchResponse, error) {
 	const op = "prefetch"

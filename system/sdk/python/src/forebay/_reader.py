@@ -173,7 +173,7 @@ class Reader:
 
     async def _read_with_relays(self, address: str, wanted: _Range) -> None:
         """Completes a read at a worker of its route, or at relays. Only errors of that worker are raised."""
-        short = wanted.end - wanted.offset < PAGE_BYTES
+        short = wanted.end - wanted.offset < PAGE_BYTES <= wanted.offset
         while wanted.offset < wanted.end:
             if not wanted.file.may_broadcast or wanted.detours >= MAX_DETOURS:
                 await self._stream(address, wanted)

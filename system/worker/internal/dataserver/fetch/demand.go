@@ -2,134 +2,188 @@ package fetch
 
 import (
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 )
 
 // This file has the rule for random reads: a page that misses repeatedly is fetched whole, and a
-// file whose pages do is fetched ahead, a block at each miss.
+// file whose pages do is fetched ahead, one extent at a time.
 //
 // A scan of one column also misses a page several times, but only ever further on, so such misses
 // count for less. Reads that may be page faults count for more: their program expects memory.
 const (
 	// maxPageFragments is the number of misses that a page may have from a reader that moves on.
 	maxPageFragments = 16
+	// Misses are forgotten after this time without another.
+	demandLifetime = 10 * time.Minute
 
-	// A file is in demand once 1/repeatedShare of it has missed repeatedly, or 1/faultedShare has
-	// been asked for by possible page faults. Those must be at several places, unless the file has
-	// at most smallMappedBytes.
-	repeatedShare    = 8
+	// An extent is an aligned part of a block. It is in demand once 1/repeatedShare of it has missed
+	// repeatedly.
+	extentBytes   = 64 << 20
+	repeatedShare = 8
+
+	// All extents of a file are in demand once possible page faults have asked for 1/faultedShare of
+	// it, after minJumps jumps. A file of up to smallMappedBytes needs no jumps.
+	minFaultBytes    = 64 << 10
 	faultedShare     = 64
+	minJumps         = 4
 	smallMappedBytes = 16 << 20
 
-	// A miss in such a file fetches the aligned aheadBytes around it, within its block, in ranges of
-	// aheadRangeBytes. A small file has shorter ranges, since its reader is waiting for all of them.
-	aheadBytes      = 64 << 20
+	// An extent is fetched in ranges of this size, or in pages if its file is small.
 	aheadRangeBytes = 4 << 20
 )
 
-var probeFetchedAhead = host.NewProbe("random reads cause a block to be fetched")
+var probeFetchedAhead = host.NewProbe("random reads cause an extent to be fetched")
 
 // fileDemand is the history of the misses in one file. It is guarded by the fetcher's mu.
 type fileDemand struct {
-	repeatedBytes int64 // of the pages that have missed repeatedly
-	lastRepeated  int64 // the start of the last such page
-	faultedBytes  int64
-	lastFault     int64
-	scattered     bool    // the faults were not all in one run
-	queued        []int64 // the starts of the ranges that are being fetched ahead
+	lastMiss time.Time
+	extents  map[int64]*extentDemand // by start; only those with a repeated miss or a fetch
+
+	lastRepeated int64 // the start of the last page that has missed repeatedly
+	adjacent     int   // how many such pages in a row were each next to the previous one
+
+	faultedBytes, lastFault int64
+	jumps                   int
+
+	aheadBytes int64 // of the extents that have been queued
 }
 
-// demand returns the history of the reader's file, which it creates if necessary. The caller must
-// hold mu.
+type extentDemand struct {
+	repeatedBytes int64
+	queuedRanges  int
+}
+
+// demand returns the history of the reader's file, and counts the present as its last miss. The
+// caller must hold mu.
 func (r *reader) demand() *fileDemand {
+	now := r.f.h.Now()
 	d := r.f.demands.Get(r.ref.File)
-	if d == nil {
-		d = &fileDemand{}
+	if d == nil || now.Sub(d.lastMiss) > demandLifetime {
+		d = &fileDemand{extents: map[int64]*extentDemand{}}
 	}
+
+	d.lastMiss = now
 	r.f.demands.Put(r.ref.File, d)
 	return d
 }
 
-// isHigh reports whether the whole of a file with the given length is likely to be read.
-func (d *fileDemand) isHigh(length int64) bool {
-	return d.repeatedBytes >= max(length/repeatedShare, 2*dfs.PageSizeBytes) ||
-		(d.faultedBytes > length/faultedShare && (d.scattered || length <= smallMappedBytes))
-}
-
-// isRepeated reports whether a miss at r.next repeats those of its page, whose history may be nil.
-// It also does so next to the last repeated page, as when tar skips from header to header.
-func (r *reader) isRepeated(d *fileDemand, p *sparsePage) bool {
-	start, _ := r.ref.PageSpan(r.next)
-	if d.repeatedBytes > 0 && max(start-d.lastRepeated, d.lastRepeated-start) == dfs.PageSizeBytes {
-		return true
+func (d *fileDemand) extent(start int64) *extentDemand {
+	if d.extents[start] == nil {
+		d.extents[start] = &extentDemand{}
 	}
-	return p != nil && len(p.fragments) > 0 && (r.q.MaybeMapped || len(p.fragments) >= maxPageFragments ||
-		r.next < p.fragments[len(p.fragments)-1].end)
+	return d.extents[start]
 }
 
-// noteMiss records a miss at r.next, and fetches ahead if the file is in demand. It reports whether
-// the whole page is wanted.
+// extentSpan returns the extent that contains r.next.
+func (r *reader) extentSpan() (start, end int64) {
+	block := r.next - r.next%r.ref.BlockSize
+	start = r.next - (r.next-block)%extentBytes
+	return start, start + min(extentBytes, r.ref.BlockSize-(start-block), r.ref.Length-start)
+}
+
+// noteMiss records a miss at r.next, and fetches its extent if that is in demand. It reports
+// whether the whole page is wanted.
 func (r *reader) noteMiss() (wholePage bool) {
 	if r.ref.Length <= dfs.PageSizeBytes {
 		return true
 	}
 
-	start, end := r.ref.PageSpan(r.next)
+	page, _ := r.ref.PageSpan(r.next)
+	start, end := r.extentSpan()
+	capacity := r.f.c.Store.CapacityBytes()
+
 	r.f.mu.Lock()
+	defer r.f.mu.Unlock()
+
 	d := r.demand()
 	switch {
-	case r.f.inFlight[pageKey{r.ref.File, start}] != nil:
-	case r.q.MaybeMapped && start == 0: // Most programs begin here, and some read only a header.
+	case r.f.inFlight[pageKey{r.ref.File, page}] != nil:
+	case r.q.MaybeMapped && page == 0: // Most programs begin here, and some read only a header.
 		wholePage = true
-	case r.isShort():
-		wholePage = r.isRepeated(d, r.sparsePageAt(start))
+	case r.wantsPartOfPage():
+		wholePage = r.isRepeated(d, page)
 		if wholePage {
-			d.repeatedBytes += end - start
-			d.lastRepeated = start
+			d.noteRepeated(start, page)
 		}
 		if r.q.MaybeMapped {
 			d.noteFault(r.next, r.end-r.next)
 		}
 	}
 
-	high := d.isHigh(r.ref.Length)
-	r.f.mu.Unlock()
-
-	// In a file that the cache cannot keep, each miss would displace other parts of it.
-	if high && r.ref.Length <= r.f.c.Store.CapacityBytes()/2 {
-		r.fetchAhead(d)
+	// In a file that the cache cannot keep, extents would only displace each other.
+	if d.isHigh(start, end, r.ref.Length) && d.aheadBytes+end-start <= capacity/2 {
+		r.fetchAhead(d, start, end)
 		return true
 	}
 	return wholePage
 }
 
+// isRepeated reports whether a miss at r.next repeats those of its page. It also does so for the
+// page that continues a row of such pages, as when tar skips from header to header.
+func (r *reader) isRepeated(d *fileDemand, page int64) bool {
+	if d.adjacent > 0 && d.isNextToRepeated(page) {
+		return true
+	}
+
+	p := r.partialPageAt(page)
+	switch {
+	case p == nil || len(p.fragments) == 0:
+		return false
+	case len(p.fragments) >= maxPageFragments:
+		return true
+	}
+	returns := r.next < p.fragments[len(p.fragments)-1].end
+	return (returns || r.q.MaybeMapped) && d.lastMiss.Sub(p.lastMiss) < demandLifetime
+}
+
+func (d *fileDemand) isNextToRepeated(page int64) bool {
+	return len(d.extents) > 0 && distance(page, d.lastRepeated) == dfs.PageSizeBytes
+}
+
+func distance(a, b int64) int64 { return max(a-b, b-a) }
+
+func (d *fileDemand) noteRepeated(extent, page int64) {
+	if d.isNextToRepeated(page) {
+		d.adjacent++
+	} else {
+		d.adjacent = 0
+	}
+
+	d.lastRepeated = page
+	d.extent(extent).repeatedBytes += dfs.PageSizeBytes
+}
+
 func (d *fileDemand) noteFault(offset, length int64) {
-	jump := max(offset-d.lastFault, d.lastFault-offset)
-	d.scattered = d.scattered || (d.faultedBytes > 0 && jump > maxShortReadBytes)
+	if length < minFaultBytes { // The kernel reads around a fault.
+		return
+	}
+	if d.faultedBytes > 0 && distance(offset, d.lastFault) > maxPartialReadBytes {
+		d.jumps++
+	}
+
 	d.faultedBytes += length
 	d.lastFault = offset
 }
 
-// fetchAhead queues the fetches of what surrounds r.next, unless they are queued already. It starts
-// at r.next and wraps around, because reads tend to go forward.
-func (r *reader) fetchAhead(d *fileDemand) {
+// isHigh reports whether all of an extent is likely to be read, in a file of the given length.
+func (d *fileDemand) isHigh(start, end, length int64) bool {
+	if e := d.extents[start]; e != nil && e.repeatedBytes >= max((end-start)/repeatedShare, 2*dfs.PageSizeBytes) {
+		return true
+	}
+	return d.faultedBytes > length/faultedShare && (d.jumps >= minJumps || length <= smallMappedBytes)
+}
+
+// fetchAhead queues the fetches of an extent, unless they are queued already. It begins at r.next
+// and wraps around, because reads tend to go forward. The caller must hold mu.
+func (r *reader) fetchAhead(d *fileDemand, start, end int64) {
 	f := r.f
 	file := r.q.File
 	ref := *r.ref
-	block := r.next - r.next%ref.BlockSize
-	first := r.next - (r.next-block)%aheadBytes
-	end := min(first+aheadBytes, block+ref.BlockSize, ref.Length)
-
-	f.mu.Lock()
-	queued := slices.Contains(d.queued, first)
-	if !queued {
-		d.queued = append(d.queued, first)
-	}
-	f.mu.Unlock()
-
-	if queued {
+	e := d.extent(start)
+	if e.queuedRanges > 0 {
 		return
 	}
 
@@ -138,28 +192,22 @@ func (r *reader) fetchAhead(d *fileDemand) {
 		step = dfs.PageSizeBytes
 	}
 
-	left := (end - first + step - 1) / step
-	ended := func(ranges int64) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		left -= ranges
-		if left == 0 {
-			d.queued = slices.DeleteFunc(d.queued, func(at int64) bool { return at == first })
-		}
-	}
-
 	var guesses []Guess
-	for at := first; at < end; at += step {
+	for at := start; at < end; at += step {
 		guesses = append(guesses, func() bool {
-			defer ended(1)
 			_, _ = f.speculate(f.ctx, file, &ref, at, min(step, end-at)) // A reader meets an error itself.
-			return false                                                 // The latency says nothing about small files.
+
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			e.queuedRanges--
+			return false // Long ranges keep their first limit, because their latency depends on bandwidth.
 		})
 	}
 
-	probeFetchedAhead.Reached(f.h)
-	own := (r.next - first) / step
-	if f.Enqueue(ref.Mount, slices.Concat(guesses[own:], guesses[:own])) != nil {
-		ended(int64(len(guesses)))
+	own := (r.next - start) / step
+	if f.enqueueLocked(queueKey{ref.Mount, true}, slices.Concat(guesses[own:], guesses[:own])) == nil {
+		probeFetchedAhead.Reached(f.h)
+		e.queuedRanges = len(guesses)
+		d.aheadBytes += end - start
 	}
 }

@@ -99,7 +99,7 @@ type Fetcher struct {
 	inFlight   map[pageKey]*pageFetch
 	fragments  fragmentCache
 	demands    flow.RecentMap[dfs.FileVersion, *fileDemand]
-	queues     map[dfs.MountID]*guessQueue
+	queues     map[queueKey]*guessQueue
 	holders    []*reader // readers that hold memory
 	waiting    int       // readers that are waiting for memory
 	reclaiming bool      // whether the reclaim goroutine is running
@@ -128,7 +128,7 @@ func New(h host.Host, c Config) *Fetcher {
 		memory:         overload.NewBulkhead[dfs.MountID](h, c.MaxBytes),
 		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
 		promotionSlots: host.NewSemaphore(h, 2), inFlight: map[pageKey]*pageFetch{},
-		queues: map[dfs.MountID]*guessQueue{},
+		queues: map[queueKey]*guessQueue{},
 	}
 
 	f.fragments.limit = c.MaxBytes / 2

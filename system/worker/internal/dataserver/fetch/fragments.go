@@ -5,6 +5,7 @@ import (
 	"context"
 	"hash/crc32"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -20,11 +21,11 @@ import (
 // cached as that page, without another request.
 
 const (
-	// minSparseFileBytes is the size up to which a file is always fetched in pages.
-	minSparseFileBytes = 4 << 20
-	// maxShortReadBytes is the length above which a read is always fetched in pages. They are then
+	// minFragmentedFileBytes is the size up to which a file is always fetched in pages.
+	minFragmentedFileBytes = 4 << 20
+	// maxPartialReadBytes is the length above which a read is always fetched in pages. They are then
 	// at most twice as long.
-	maxShortReadBytes = 2 * dfs.PageSizeBytes
+	maxPartialReadBytes = 2 * dfs.PageSizeBytes
 
 	// minFragmentBytes is the least that a fragment counts toward the memory limit.
 	minFragmentBytes = 4 << 10
@@ -33,8 +34,8 @@ const (
 )
 
 var (
-	buggifySparseSmallFile = host.NewBuggify("a small file is fetched in fragments")
-	probeFragmentHit       = host.NewProbe("a read is served from a fragment")
+	buggifySmallFragments = host.NewBuggify("a small file is fetched in fragments")
+	probeFragmentHit      = host.NewProbe("a read is served from a fragment")
 )
 
 // fragment is a part of one page. Its fields are guarded by the fetcher's mu.
@@ -46,10 +47,11 @@ type fragment struct {
 	err        error // why the fetch failed
 }
 
-// sparsePage is the history of a page of which fragments were fetched.
-type sparsePage struct {
+// partialPage is the history of a page of which fragments were fetched.
+type partialPage struct {
 	fingerprint string      // of the object that the fragments came from
 	fragments   []*fragment // in order of start, including evicted ones
+	lastMiss    time.Time
 }
 
 // fragmentCache holds a fetcher's fragments and their history. It is guarded by the fetcher's mu.
@@ -57,7 +59,7 @@ type fragmentCache struct {
 	limit, bytes int64
 	queue        []*fragment // the oldest is first, and is evicted when bytes exceeds limit
 
-	pages flow.RecentMap[pageKey, *sparsePage]
+	pages flow.RecentMap[pageKey, *partialPage]
 }
 
 // keep stores a fragment's data, and evicts the oldest fragments that exceed the limit.
@@ -74,8 +76,8 @@ func (c *fragmentCache) keep(g *fragment, data []byte, crc32c uint32) {
 	}
 }
 
-// sparsePageAt returns the history of the page at offset, or nil. The caller must hold mu.
-func (r *reader) sparsePageAt(offset int64) *sparsePage {
+// partialPageAt returns the history of the page at offset, or nil. The caller must hold mu.
+func (r *reader) partialPageAt(offset int64) *partialPage {
 	start, _ := r.ref.PageSpan(offset)
 	p := r.f.fragments.pages.Get(pageKey{r.ref.File, start})
 	if p == nil || p.fingerprint != r.q.File.Fingerprint {
@@ -89,7 +91,7 @@ func (r *reader) sparsePageAt(offset int64) *sparsePage {
 func (r *reader) fromFragment() (hit bool, err error) {
 	var found *fragment
 	r.f.mu.Lock()
-	if p := r.sparsePageAt(r.next); p != nil {
+	if p := r.partialPageAt(r.next); p != nil {
 		for _, g := range p.fragments {
 			available := g.data != nil || !g.ready.IsSet()
 			if available && g.start <= r.next && r.next < g.end && (found == nil || g.end > found.end) {
@@ -154,7 +156,7 @@ func (f *Fetcher) verified(g *fragment) ([]byte, error) {
 // fetchFragments fetches the next bytes of a short read with one request, and delivers them. It
 // returns false if the caller should fetch whole pages instead.
 func (r *reader) fetchFragments() (fetched bool, err error) {
-	if wholePage := r.noteMiss(); wholePage || !r.wantsFragments() {
+	if !r.wantsFragments() {
 		return false, nil
 	}
 
@@ -183,18 +185,18 @@ func (r *reader) fetchFragments() (fetched bool, err error) {
 	return true, nil
 }
 
-// isShort reports whether the read is short, and its pages would be much longer.
-func (r *reader) isShort() bool {
+// wantsPartOfPage reports whether the read is short, and its pages would be much longer.
+func (r *reader) wantsPartOfPage() bool {
 	first, _ := r.ref.PageSpan(r.q.Offset)
 	_, last := r.ref.PageSpan(r.end - 1)
 	length := r.end - r.q.Offset
-	return length <= maxShortReadBytes && last-first > length+length/4
+	return length <= maxPartialReadBytes && last-first > length+length/4
 }
 
 // wantsFragments reports whether the read and its file are suited to fragments.
 func (r *reader) wantsFragments() bool {
-	return r.isShort() && !r.ref.Pinned && !r.bypass &&
-		(r.ref.Length > minSparseFileBytes || buggifySparseSmallFile.Taken(r.f.h))
+	return r.wantsPartOfPage() && !r.ref.Pinned && !r.bypass &&
+		(r.ref.Length > minFragmentedFileBytes || buggifySmallFragments.Taken(r.f.h))
 }
 
 // registerFragments registers a contiguous run of fragments from r.next, one for each page. It
@@ -208,7 +210,7 @@ func (r *reader) registerFragments() (run []*fragment, raced bool) {
 	for at := r.next; at < r.end; {
 		start, end := r.ref.PageSpan(at)
 		key := pageKey{r.ref.File, start}
-		p := cmp.Or(r.sparsePageAt(at), &sparsePage{fingerprint: r.q.File.Fingerprint})
+		p := cmp.Or(r.partialPageAt(at), &partialPage{fingerprint: r.q.File.Fingerprint})
 		if slices.ContainsFunc(p.fragments, func(g *fragment) bool {
 			return g.start <= at && at < g.end && (g.data != nil || !g.ready.IsSet())
 		}) {
@@ -220,6 +222,7 @@ func (r *reader) registerFragments() (run []*fragment, raced bool) {
 		}
 
 		g := &fragment{start: at, end: min(end, r.end), ready: f.h.NewEvent()}
+		p.lastMiss = f.h.Now()
 		p.fragments = append(p.fragments, g)
 		slices.SortStableFunc(p.fragments, func(a, b *fragment) int { return cmp.Compare(a.start, b.start) })
 		c.pages.Put(key, p)
@@ -293,7 +296,7 @@ func (r *reader) failFragments(run []*fragment, err error) {
 	for _, g := range run {
 		r.f.mu.Lock()
 		g.err = err
-		if p := r.sparsePageAt(g.start); p != nil {
+		if p := r.partialPageAt(g.start); p != nil {
 			p.fragments = slices.DeleteFunc(p.fragments, func(other *fragment) bool { return other == g })
 		}
 		r.f.mu.Unlock()
@@ -310,7 +313,7 @@ func (r *reader) assemblePage(ctx context.Context, offset int64) {
 	covered := start
 
 	f.mu.Lock()
-	if p := r.sparsePageAt(offset); p != nil {
+	if p := r.partialPageAt(offset); p != nil {
 		for _, g := range p.fragments {
 			if g.data != nil && g.start <= covered && covered < g.end {
 				parts = append(parts, g)

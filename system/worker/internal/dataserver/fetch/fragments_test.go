@@ -72,10 +72,15 @@ func TestShortReads(t *testing.T) {
 
 	testenv.RunVirtual(t, "a return to the page", func(t *testing.T) {
 		f := setup(t, 32*mib, nil)
+		f.ref.BlockSize = 32 * mib
 		f.shortRead(5000, 10, 10)
 		f.shortRead(1000, 10, mib)
-		f.shortRead(mib+1000, 10, mib) // The neighbor needs no second miss.
-		f.shortRead(3*mib+1000, 10, 10)
+		f.shortRead(mib+5000, 10, 10)
+		f.shortRead(mib+1000, 10, mib)
+		f.shortRead(2*mib+1000, 10, mib) // The third in a row needs no second miss.
+		f.shortRead(4*mib+5000, 10, 10)
+		time.Sleep(time.Hour)
+		f.shortRead(4*mib+1000, 10, 10)
 	})
 
 	testenv.RunVirtual(t, "evicted", func(t *testing.T) {
@@ -97,9 +102,9 @@ func TestShortReads(t *testing.T) {
 	})
 }
 
-// TestFileInDemand checks when random reads cause a block to be fetched ahead.
+// TestFileInDemand checks when random reads cause an extent to be fetched ahead.
 func TestFileInDemand(t *testing.T) {
-	const length, block = 32 * mib, 16 * mib
+	const length, block = 64 * mib, 32 * mib
 	open := func(t *testing.T, length, capacity int64) *fixture {
 		f := setup(t, length, func(_ *fetch.Config, s *blockstore.Config) { s.Tiers[0].CapacityBytes = capacity })
 		f.ref.BlockSize = block
@@ -112,28 +117,37 @@ func TestFileInDemand(t *testing.T) {
 			f.shortRead(int64(i)*3*mib+5000, 10, 10)
 			f.shortRead(int64(i)*3*mib+1000, 10, want)
 		}
-		f.shortRead(length-100, 10, block)
+		f.shortRead(length-100, 10, 10)
 	})
 
 	testenv.RunVirtual(t, "a column", func(t *testing.T) {
 		f := open(t, length, 4*length)
-		for at := int64(0); at < length; at += mib / 8 {
+		f.shortRead(mib/2, 10_000, 10_000)
+		f.shortRead(0, 10_000, mib) // One read is late.
+		for at := int64(mib); at < length; at += mib / 8 {
 			f.shortRead(at, 10_000, 10_000)
 		}
 	})
 
 	testenv.RunVirtual(t, "scattered faults", func(t *testing.T) {
 		f := open(t, length, 4*length)
-		f.fault(20*mib, faultBytes)
-		f.fault(25*mib, faultBytes)
+		for _, page := range []int64{40, 20, 50, 35} {
+			f.fault(page*mib, faultBytes)
+		}
 		f.fault(3*mib, block)
+		f.fault(60*mib, block)
 	})
 
 	testenv.RunVirtual(t, "a slice", func(t *testing.T) {
 		f := open(t, length, 4*length)
-		f.fault(20*mib, faultBytes)
-		f.fault(20*mib+faultBytes, mib)
-		f.fault(21*mib, mib)
+		for _, page := range []int64{60, 10, 50, 15, 40} { // An HDF5 reader finds its way.
+			f.fetches(fetch.Request{Offset: page * mib, Length: 4096, MaybeMapped: true}, 4096)
+		}
+		for page := int64(20); page < 22; page++ {
+			f.fault(page*mib, faultBytes)
+			f.fault(page*mib+faultBytes, mib)
+		}
+		f.fault(22*mib, mib)
 	})
 
 	testenv.RunVirtual(t, "a small mapped file", func(t *testing.T) { open(t, 6*mib, length).fault(2*mib, 6*mib) })

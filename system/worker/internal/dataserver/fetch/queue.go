@@ -7,20 +7,27 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Guesses wait in one queue for each under store, whichever client sent them. A reader's miss does
+// Guesses wait in the queues of their under store, whichever client sent them. A reader's miss does
 // not, and does not wait for a guess that has not begun. The number of goroutines that serve a
 // queue grows while their latency stays near the lowest seen. It shrinks if the under store, its
 // rate limit or the worker is saturated, so that misses do not queue behind guesses there either.
 const (
 	maxQueuedGuesses                     = 4096
 	firstGuesses, minGuesses, maxGuesses = 16, 2, 128
-	latencyFactor, latencyMargin         = 2, 30 * time.Millisecond
+	latencyFactor, latencyMargin         = 2, 50 * time.Millisecond
+	// minLatency keeps one copy from another worker from making the store look saturated.
+	minLatency = 10 * time.Millisecond
 	// A queue forgets its limit after this time without work.
 	queueIdleTime = time.Minute
 )
 
 // Guess fetches data that nobody has asked for yet. It reports whether it has waited for a fetch.
 type Guess func() (fetched bool)
+
+type queueKey struct {
+	mount   dfs.MountID
+	extents bool // the guesses are parts of large files
+}
 
 // guessQueue is guarded by the fetcher's mu.
 type guessQueue struct {
@@ -33,15 +40,18 @@ type guessQueue struct {
 // Enqueue calls each of guesses later, in order but several at a time. It does not block. It
 // returns ResourceExhausted, and calls none, if too many are waiting for the mount's store.
 func (f *Fetcher) Enqueue(mount dfs.MountID, guesses []Guess) error {
-	now := f.h.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	return f.enqueueLocked(queueKey{mount: mount}, guesses)
+}
 
-	q := f.queues[mount]
+func (f *Fetcher) enqueueLocked(key queueKey, guesses []Guess) error {
+	now := f.h.Now()
+	q := f.queues[key]
 	if q == nil || q.isIdle(now) {
-		maps.DeleteFunc(f.queues, func(_ dfs.MountID, q *guessQueue) bool { return q.isIdle(now) })
+		maps.DeleteFunc(f.queues, func(_ queueKey, q *guessQueue) bool { return q.isIdle(now) })
 		q = &guessQueue{limit: firstGuesses}
-		f.queues[mount] = q
+		f.queues[key] = q
 	}
 	if len(q.waiting)+len(guesses) > maxQueuedGuesses {
 		return dfs.Errorf(dfs.ResourceExhausted, "prefetch", "", "too many files are waiting for the under store")
@@ -88,8 +98,8 @@ func (f *Fetcher) nextGuess(q *guessQueue, fetched bool, latency time.Duration) 
 
 	switch {
 	case !fetched:
-	case q.fastest == 0 || latency < q.fastest:
-		q.fastest = latency
+	case q.fastest == 0 || max(latency, minLatency) < q.fastest:
+		q.fastest = max(latency, minLatency)
 	case latency <= latencyFactor*q.fastest+latencyMargin:
 		q.limit = min(q.limit+1, maxGuesses)
 	default:

@@ -159,6 +159,9 @@ func (r *reader) miss() error {
 	if r.q.ReadType == dfs.ReadNoCache {
 		return r.readUncached(r.nextCached())
 	}
+	if wholePage := r.noteMiss(); wholePage {
+		return r.fetchPages()
+	}
 	if fetched, err := r.fetchFragments(); fetched || err != nil {
 		return err
 	}
