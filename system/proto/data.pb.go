@@ -772,14 +772,16 @@ type ReadRequest struct {
 	ReadType    ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	CachedOnly  bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
 	ExtraRanges []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
-	// The read may be a page fault: it comes from a kernel, and not after a read of the file's footer.
-	// The worker then fetches whole pages and extents after fewer misses, and the first page at once.
-	MaybeMapped bool `protobuf:"varint,7,opt,name=maybe_mapped,json=maybeMapped,proto3" json:"maybe_mapped,omitempty"`
+	// The client knows that the file's footer has not been read, so the read is hardly that of a column.
+	// The worker then fetches the first page at once, and others after fewer misses.
+	NoFooter bool `protobuf:"varint,7,opt,name=no_footer,json=noFooter,proto3" json:"no_footer,omitempty"`
 	// If set, the worker may send the reader to a relay. See ReadResponse.relay.
 	Reader *Reader `protobuf:"bytes,8,opt,name=reader,proto3" json:"reader,omitempty"`
 	// The client was sent to this worker as a relay. A miss is fetched from the block's broadcast
 	// tree, and cached as an extra copy.
-	Relayed       bool `protobuf:"varint,9,opt,name=relayed,proto3" json:"relayed,omitempty"`
+	Relayed bool `protobuf:"varint,9,opt,name=relayed,proto3" json:"relayed,omitempty"`
+	// The read comes from a kernel. With no_footer, the worker takes it for a possible page fault.
+	FromKernel    bool `protobuf:"varint,10,opt,name=from_kernel,json=fromKernel,proto3" json:"from_kernel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -856,9 +858,9 @@ func (x *ReadRequest) GetExtraRanges() []*Range {
 	return nil
 }
 
-func (x *ReadRequest) GetMaybeMapped() bool {
+func (x *ReadRequest) GetNoFooter() bool {
 	if x != nil {
-		return x.MaybeMapped
+		return x.NoFooter
 	}
 	return false
 }
@@ -873,6 +875,13 @@ func (x *ReadRequest) GetReader() *Reader {
 func (x *ReadRequest) GetRelayed() bool {
 	if x != nil {
 		return x.Relayed
+	}
+	return false
+}
+
+func (x *ReadRequest) GetFromKernel() bool {
+	if x != nil {
+		return x.FromKernel
 	}
 	return false
 }
@@ -3842,7 +3851,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\vSnapshotRef\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12%\n" +
 	"\x0eobject_version\x18\x02 \x01(\tR\robjectVersion\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\tR\x04path\"\xd9\x02\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\xf4\x02\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -3850,10 +3859,13 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\tread_type\x18\x04 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\x12\x1f\n" +
 	"\vcached_only\x18\x05 \x01(\bR\n" +
 	"cachedOnly\x124\n" +
-	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12!\n" +
-	"\fmaybe_mapped\x18\a \x01(\bR\vmaybeMapped\x12*\n" +
+	"\fextra_ranges\x18\x06 \x03(\v2\x11.forebay.v1.RangeR\vextraRanges\x12\x1b\n" +
+	"\tno_footer\x18\a \x01(\bR\bnoFooter\x12*\n" +
 	"\x06reader\x18\b \x01(\v2\x12.forebay.v1.ReaderR\x06reader\x12\x18\n" +
-	"\arelayed\x18\t \x01(\bR\arelayed\"7\n" +
+	"\arelayed\x18\t \x01(\bR\arelayed\x12\x1f\n" +
+	"\vfrom_kernel\x18\n" +
+	" \x01(\bR\n" +
+	"fromKernel\"7\n" +
 	"\x05Range\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\"k\n" +

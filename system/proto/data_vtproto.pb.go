@@ -600,6 +600,16 @@ func (m *ReadRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.FromKernel {
+		i--
+		if m.FromKernel {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x50
+	}
 	if m.Relayed {
 		i--
 		if m.Relayed {
@@ -620,9 +630,9 @@ func (m *ReadRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i--
 		dAtA[i] = 0x42
 	}
-	if m.MaybeMapped {
+	if m.NoFooter {
 		i--
-		if m.MaybeMapped {
+		if m.NoFooter {
 			dAtA[i] = 1
 		} else {
 			dAtA[i] = 0
@@ -3662,7 +3672,7 @@ func (m *ReadRequest) SizeVT() (n int) {
 			n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 		}
 	}
-	if m.MaybeMapped {
+	if m.NoFooter {
 		n += 2
 	}
 	if m.Reader != nil {
@@ -3670,6 +3680,9 @@ func (m *ReadRequest) SizeVT() (n int) {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
 	if m.Relayed {
+		n += 2
+	}
+	if m.FromKernel {
 		n += 2
 	}
 	n += len(m.unknownFields)
@@ -6173,7 +6186,7 @@ func (m *ReadRequest) UnmarshalVT(dAtA []byte) error {
 			iNdEx = postIndex
 		case 7:
 			if wireType != 0 {
-				return fmt.Errorf("proto: wrong wireType = %d for field MaybeMapped", wireType)
+				return fmt.Errorf("proto: wrong wireType = %d for field NoFooter", wireType)
 			}
 			var v int
 			for shift := uint(0); ; shift += 7 {
@@ -6190,7 +6203,7 @@ func (m *ReadRequest) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
-			m.MaybeMapped = bool(v != 0)
+			m.NoFooter = bool(v != 0)
 		case 8:
 			if wireType != 2 {
 				return fmt.Errorf("proto: wrong wireType = %d for field Reader", wireType)
@@ -6247,6 +6260,26 @@ func (m *ReadRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.Relayed = bool(v != 0)
+		case 10:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field FromKernel", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.FromKernel = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -282,6 +282,51 @@ func externalChange(ctx context.Context, u *user.User) error {
 	return err
 }
 
+// externalWalk simulates an external program that adds a file to each of several directories, in
+// two rounds. After each round and the sync interval, the client lists the directories in order,
+// which makes the leader list ahead. Each listing must have all files.
+func externalWalk(ctx context.Context, u *user.User) error {
+	const directories = 8
+	root := u.Scratch()
+	wait := u.Run.Spec.SyncInterval * 5 / 4 // as in externalChange
+	if wait == 0 || wait > 5*time.Second {
+		return nil
+	}
+
+	var want []string
+	for _, name := range []string{"a", "b"} {
+		want = append(want, name)
+		for i := range directories {
+			f := u.NewFile(root.Join(fmt.Sprint(i)).Join(name), 10)
+			if err := u.Run.Cluster.Store.Put(state.StorePath(f.Name), f.ID(), f.Size); err != nil {
+				return err
+			}
+		}
+
+		began := u.Run.World.Sched.Elapsed()
+		if err := u.Node.Sleep(ctx, wait+time.Millisecond); err != nil {
+			return err
+		}
+		if _, err := listNames(ctx, u, root); err != nil {
+			return err
+		}
+
+		for i := range directories {
+			dir := root.Join(fmt.Sprint(i))
+			names, err := listNames(ctx, u, dir)
+			if err != nil {
+				return err
+			}
+
+			trusted := u.Run.StoreHealthySince(began) && !state.ActiveAt(u.Run.Faults.JumpUntil, began)
+			if trusted && !slices.Equal(names, want) {
+				u.Run.Violations.Report("foreign", "client %d: after the sync interval, %s lists %v", u.ID, dir, names)
+			}
+		}
+	}
+	return nil
+}
+
 // staleness describes how the client's view of dir differs from the expected files, or returns ""
 // if it matches. Half of the calls skip the listing, so that lookups are also tested without a
 // listing that has already synced the directory.

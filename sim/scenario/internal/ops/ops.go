@@ -33,6 +33,7 @@ var ByName = map[string]Operation{
 	"drain":              drain,
 	"epoch":              epoch,
 	"external-change":    externalChange,
+	"external-walk":      externalWalk,
 	"external-create":    externalCreate,
 	"external-symlink":   externalSymlink,
 	"flush":              flush,

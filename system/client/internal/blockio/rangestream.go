@@ -185,13 +185,13 @@ func (s *rangeStream) close() {
 // It gives up on a permanent error, when the context ends, or after Config.Timeout without
 // progress. It is not safe for concurrent use.
 type rangeReader struct {
-	ctx         context.Context
-	content     *content
-	readType    dfs.ReadType
-	index       uint32 // the index of the block
-	next        int64  // file offset of the next byte to deliver
-	end         int64
-	maybeMapped bool // see ReadRequest.maybe_mapped
+	ctx      context.Context
+	content  *content
+	readType dfs.ReadType
+	index    uint32 // the index of the block
+	next     int64  // file offset of the next byte to deliver
+	end      int64
+	hints    readHints
 
 	stream     *rangeStream
 	candidates []*Worker // workers not yet tried in this round
@@ -360,7 +360,7 @@ func (r *rangeReader) leaveRelay(relay *Worker, err error) {
 func (r *rangeReader) request() *pb.ReadRequest {
 	q := &pb.ReadRequest{
 		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
-		MaybeMapped: r.maybeMapped,
+		NoFooter: r.hints.noFooter, FromKernel: r.hints.fromKernel,
 	}
 	if !r.direct && mayBroadcast(r.content.status, r.readType) {
 		q.Reader = r.content.c.core.relays.describe()
@@ -433,3 +433,6 @@ func (r *rangeReader) failed(w *Worker, err error) error {
 	r.progress, r.candidates, r.last, r.retry = false, nil, nil, core.NewRetrier(r.ctx)
 	return nil
 }
+
+// readHints are the fields of a ReadRequest that describe its reader.
+type readHints struct{ noFooter, fromKernel bool }

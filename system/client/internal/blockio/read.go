@@ -71,14 +71,14 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 		}
 
 		ahead := t.newRangeReader(streams.ctx, r.offset, r.advice.StreamEnd, readType)
-		ahead.maybeMapped = (r.f.o.ForKernel || r.offset == 0) && !r.advice.AfterFooter
+		ahead.hints = readHints{noFooter: !r.advice.AfterFooter, fromKernel: r.f.o.ForKernel}
 		needed := r.end
 		if r.partial {
 			needed = min(needed, r.offset-r.offset%dfs.PageSizeBytes+dfs.PageSizeBytes)
 		}
 		if end, added := streams.add(r.ctx, ahead, needed); !added {
 			r.own = t.newRangeReader(r.ctx, r.offset, end, readType)
-			r.own.maybeMapped = ahead.maybeMapped
+			r.own.hints = ahead.hints
 		}
 	}
 	return r.own.read(p)

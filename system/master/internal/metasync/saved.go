@@ -19,12 +19,16 @@ const (
 	savedAtOnce = 64
 )
 
-var probeRecalled = host.NewProbe("a leader uses a sync time from the journal")
+var (
+	probeRecalled         = host.NewProbe("a leader uses a sync time from the journal")
+	buggifyShortIntervals = host.NewBuggify("the sync times of short intervals are logged")
+)
 
 // keepsTimes reports whether the sync times of a mount, which may be nil, outlast a leader. Shorter
 // intervals would hardly survive a restart, and an unverified mount must be listed again.
-func keepsTimes(mount *mounttable.Mount) bool {
-	return mount != nil && !mount.Unverified && mount.Interval() >= dfs.MinAutoSync
+func (t *Times) keepsTimes(mount *mounttable.Mount) bool {
+	return mount != nil && !mount.Unverified &&
+		(mount.Interval() >= dfs.MinAutoSync || (mount.Interval() > 0 && buggifyShortIntervals.Taken(t.h)))
 }
 
 // SaveTimes logs the times of the directories that have been listed since its last call.
@@ -65,7 +69,7 @@ func (s *Syncer) RecallTimes(p dfs.Path) {
 // loadedDirectory returns the directory at p, if it is loaded and its mount keeps times.
 func (s *Syncer) loadedDirectory(p dfs.Path) (*inodestore.Inode, *mounttable.Mount) {
 	mount, _ := s.m.Mounts().Resolve(p)
-	if !keepsTimes(mount) {
+	if !s.keepsTimes(mount) {
 		return nil, nil
 	}
 	if n, _, _, _ := s.m.Peek(p); n != nil && n.IsDir() && n.Loaded {

@@ -223,7 +223,8 @@ func (t *Times) MarkSynced(target Target, began time.Time) {
 
 func (t *Times) putListingLocked(target Target, l listingTime) {
 	t.listings.Put(target, l)
-	if mount, _ := t.mounts().Resolve(target.Path); target.Scope == Children && keepsTimes(mount) && len(t.unsaved) < maxUnsaved {
+	mount, _ := t.mounts().Resolve(target.Path)
+	if target.Scope == Children && t.keepsTimes(mount) && len(t.unsaved) < maxUnsaved {
 		t.unsaved[target.Path] = true
 	}
 }

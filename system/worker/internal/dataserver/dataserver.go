@@ -156,7 +156,7 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 	for i := -1; i < len(q.ExtraRanges); i++ {
 		r := fetch.Request{
 			File: q.File, Offset: q.Offset, Length: q.Length, ReadType: dfs.ReadType(q.ReadType),
-			CachedOnly: q.CachedOnly, MaybeMapped: q.MaybeMapped,
+			CachedOnly: q.CachedOnly, NoFooter: q.NoFooter, FromKernel: q.FromKernel,
 		}
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length

@@ -229,6 +229,9 @@ func testRanges(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
 
+	if _, _, err := c.client.Download(&proto.ReadRequest{File: ref, Length: ref.Length}, true); err != nil {
+		t.Fatal(err)
+	}
 	workertest.WaitFor(t, "every page to be stored", func() bool {
 		check, err := c.client.Stub.Check(ctx, &proto.CheckRequest{File: ref})
 		return err == nil && check.Pages == 9 && check.BadPages == 0 && check.Bytes == 9*mib && len(check.Tiers) == 1

@@ -3,7 +3,7 @@
 import asyncio
 import weakref
 from collections import deque
-from typing import NamedTuple
+from typing import ClassVar, NamedTuple
 
 from forebay._reader import PIECE_BYTES, OpenFile, Reader
 
@@ -28,6 +28,8 @@ class Readahead:
     """
 
     _all: "weakref.WeakSet[Readahead]" = weakref.WeakSet()  # those that hold pieces
+    # The inodes whose footers were read, oldest first. Parquet readers open a file again for its columns.
+    _footers: ClassVar[deque[int]] = deque(maxlen=1024)
 
     def __init__(self, reader: Reader, file: OpenFile) -> None:
         self.loop = asyncio.get_running_loop()
@@ -83,6 +85,8 @@ class Readahead:
                 return earned
 
         self.drop()
+        if start > 0 and end == self._file.ref.length:
+            self._footers.append(self._file.ref.inode)
 
         # A reader that looks elsewhere first, as for a Parquet footer, needs only parts of the file.
         self._from_start = start == 0 and (self._end is None or self._from_start)
@@ -116,7 +120,8 @@ class Readahead:
         at = self._pieces[-1].end if self._pieces else start
         while at < wanted and self._held < _FILE_BYTES:
             stop = min(wanted, (at // PIECE_BYTES + 1) * PIECE_BYTES)
-            data = asyncio.ensure_future(self._reader.read(self._file, at, stop))
+            no_footer = self._file.ref.inode not in self._footers.copy()  # Other event loops may append.
+            data = asyncio.ensure_future(self._reader.read(self._file, at, stop, no_footer))
             data.add_done_callback(_ignore_error)
             self._pieces.append(Piece(at, stop, data))
             self._held += stop - at

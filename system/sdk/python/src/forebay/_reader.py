@@ -75,6 +75,7 @@ class _Range:
     file: OpenFile
     offset: int
     end: int
+    no_footer: bool
     chunks: list[bytes] = field(default_factory=list)
     detours: int = 0  # referrals and failed relays
 
@@ -131,8 +132,8 @@ class Reader:
                 opened.append(e)
         return opened
 
-    async def read(self, file: OpenFile, start: int, end: int) -> bytes:
-        """Returns a range of a file, clipped to its length."""
+    async def read(self, file: OpenFile, start: int, end: int, no_footer: bool = False) -> bytes:
+        """Returns a range of a file, clipped to its length. See ReadRequest.no_footer."""
         end, size, pieces = min(end, file.ref.length), file.ref.block_size, []
         while start < end:
             stop = min(end, (start // size + 1) * size, (start // PIECE_BYTES + 1) * PIECE_BYTES)
@@ -142,7 +143,7 @@ class Reader:
 
         async def piece(start: int, stop: int) -> list[bytes]:
             async with limit:
-                return await self._read_piece(file, start, stop)
+                return await self._read_piece(file, start, stop, no_footer)
 
         try:
             return b"".join(chunk for chunks in await gather(piece(*p) for p in pieces) for chunk in chunks)
@@ -152,9 +153,9 @@ class Reader:
             e.filename = file.status.path
             raise
 
-    async def _read_piece(self, file: OpenFile, offset: int, end: int) -> list[bytes]:
+    async def _read_piece(self, file: OpenFile, offset: int, end: int, no_footer: bool) -> list[bytes]:
         """Reads a range within one block. After a failure, it continues at another worker."""
-        wanted = _Range(file, offset, end)
+        wanted = _Range(file, offset, end, no_footer)
         index, retry = offset // file.ref.block_size, Retry(self._masters.timeout)
         while True:
             if not file.workers.get(index):
@@ -190,7 +191,9 @@ class Reader:
         """Makes one call, which completes the read, ends in a referral, or raises an error."""
         ref, referred = wanted.file.ref, False
         length = wanted.end - wanted.offset
-        request = pb.ReadRequest(file=ref, offset=wanted.offset, length=length, reader=reader, relayed=relayed)
+        request = pb.ReadRequest(
+            file=ref, offset=wanted.offset, length=length, no_footer=wanted.no_footer, reader=reader, relayed=relayed
+        )
         try:
             async with self._transport.call(address, "Data/Read", pb.ReadRequest, pb.ReadResponse) as stream:
                 await stream.send_message(request, end=True)

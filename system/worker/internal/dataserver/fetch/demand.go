@@ -12,7 +12,7 @@ import (
 // file whose pages do is fetched ahead, one extent at a time.
 //
 // A scan of one column also misses a page several times, but only ever further on, so such misses
-// count for less. Reads that may be page faults count for more: their program expects memory.
+// count for less, unless the client knows that no footer has been read. Reads that may be page faults count for more: their program expects memory.
 const (
 	// maxPageFragments is the number of misses that a page may have from a reader that moves on.
 	maxPageFragments = 16
@@ -101,14 +101,14 @@ func (r *reader) noteMiss() (wholePage bool) {
 	d := r.demand()
 	switch {
 	case r.f.inFlight[pageKey{r.ref.File, page}] != nil:
-	case r.q.MaybeMapped && page == 0: // Most programs begin here, and some read only a header.
+	case r.q.NoFooter && page == 0: // Most programs begin here, and some read only a header.
 		wholePage = true
 	case r.wantsPartOfPage():
 		wholePage = r.isRepeated(d, page)
 		if wholePage {
 			d.noteRepeated(start, page)
 		}
-		if r.q.MaybeMapped {
+		if r.q.NoFooter && r.q.FromKernel {
 			d.noteFault(r.next, r.end-r.next)
 		}
 	}
@@ -135,8 +135,10 @@ func (r *reader) isRepeated(d *fileDemand, page int64) bool {
 	case len(p.fragments) >= maxPageFragments:
 		return true
 	}
+
 	returns := r.next < p.fragments[len(p.fragments)-1].end
-	return (returns || r.q.MaybeMapped) && d.lastMiss.Sub(p.lastMiss) < demandLifetime
+	dense := r.q.NoFooter && (len(p.fragments) > 2 || r.end-r.next >= minFaultBytes)
+	return (returns || dense) && d.lastMiss.Sub(p.lastMiss) < demandLifetime
 }
 
 func (d *fileDemand) isNextToRepeated(page int64) bool {

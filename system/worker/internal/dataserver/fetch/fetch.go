@@ -191,7 +191,8 @@ type Request struct {
 	Offset, Length int64
 	ReadType       dfs.ReadType
 	CachedOnly     bool
-	MaybeMapped    bool // see proto.ReadRequest
+	NoFooter       bool // see proto.ReadRequest
+	FromKernel     bool // likewise
 	Role           Role
 	Ancestors      []string // with ForPeer; see proto.ReadForPeerRequest
 }

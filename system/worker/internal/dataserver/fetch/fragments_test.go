@@ -22,7 +22,7 @@ func (f *fixture) shortRead(offset, length, want int64) {
 // fault is like shortRead for a page fault.
 func (f *fixture) fault(offset, want int64) {
 	f.Helper()
-	f.fetches(fetch.Request{Offset: offset, Length: faultBytes, MaybeMapped: true}, want)
+	f.fetches(fetch.Request{Offset: offset, Length: faultBytes, NoFooter: true, FromKernel: true}, want)
 }
 
 const faultBytes = 256 << 10
@@ -141,7 +141,7 @@ func TestFileInDemand(t *testing.T) {
 	testenv.RunVirtual(t, "a slice", func(t *testing.T) {
 		f := open(t, length, 4*length)
 		for _, page := range []int64{60, 10, 50, 15, 40} { // An HDF5 reader finds its way.
-			f.fetches(fetch.Request{Offset: page * mib, Length: 4096, MaybeMapped: true}, 4096)
+			f.fetches(fetch.Request{Offset: page * mib, Length: 4096, NoFooter: true, FromKernel: true}, 4096)
 		}
 		for page := int64(20); page < 22; page++ {
 			f.fault(page*mib, faultBytes)
