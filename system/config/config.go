@@ -317,7 +317,7 @@ type Client struct {
 	Timeout     time.Duration `yaml:"timeout" doc:"timeout for operations that have no deadline of their own"`
 	KeepAlive   time.Duration `yaml:"keepalive" doc:"interval between session keepalives"`
 	ReadAhead   Size          `yaml:"readahead" doc:"maximum readahead for a sequential reader"`
-	Prefetch    bool          `yaml:"prefetch" doc:"have workers fetch the rest of a directory after several of its small files missed the cache"`
+	Prefetch    bool          `yaml:"prefetch" doc:"have workers fetch the rest of a directory after several of its small files missed the cache, and of a mapped file after many faults"`
 	ReadBuffers Size          `yaml:"readbuffers" doc:"total readahead memory for all open files of a process; 0 uses the default"`
 	Local       bool          `yaml:"local" doc:"use short-circuit reads for data cached by a worker on this machine"`
 }

@@ -169,7 +169,7 @@ func OperationNames() []string {
 		"append", "read-ranges", "chmod", "external-create", "dirtimes", "drain", "free", "denied-access", "job",
 		"contended-rename", "write-large", "list", "load-metadata", "locate", "lock", "register-read", "mirror",
 		"mkdir", "mount", "movedir", "overwrite", "persist-status", "persist", "pin", "register-write",
-		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
+		"contended-create", "read", "remove", "rename", "replace", "external-change", "external-walk", "read-shuffled", "rmtree", "scan", "stat",
 		"external-symlink", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "external-overwrite",
 		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy", "commit-output",

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/filelock"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -106,6 +107,40 @@ func readRanges(ctx context.Context, u *user.User) error {
 			pieces[i].Offset, length)
 	}
 	return u.CheckReadError(ctx, p, u.Tree.File(p), err)
+}
+
+// readShuffled reads random pieces of a large file that is not cached, as a ZIP reader or a kernel
+// does.
+func readShuffled(ctx context.Context, u *user.User) error {
+	want := u.NewFile(u.Scratch()+"/large", 5*dfs.PageSizeBytes+u.Rand.Int64N(1000))
+	if err := u.Run.Cluster.Store.Put(state.StorePath(want.Name), want.ID(), want.Size); err != nil {
+		return err
+	}
+
+	options := []client.OpenOption{client.WithSyncInterval(0)}
+	if u.Rand.IntN(2) == 0 {
+		options = append(options, fuseclient.ForKernel())
+	}
+
+	f, err := u.Client.Open(ctx, string(want.Name), options...)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }()
+
+	for range 12 {
+		piece := make([]byte, 1000<<u.Rand.IntN(9))
+		offset := u.Rand.Int64N(want.Size - int64(len(piece)))
+		for _, at := range []int64{offset, offset - offset%100_000} {
+			if _, err := f.ReadAt(piece, at); err != nil {
+				return err
+			}
+			if want.FirstMismatch(piece, at, int64(len(piece))) >= 0 {
+				u.Run.Violations.Report("foreign", "client %d: %s has wrong bytes at %d", u.ID, want.Name, at)
+			}
+		}
+	}
+	return nil
 }
 
 // readEach is like File.ReadRanges, but uses ReadAt, or Seek and Read if seek is set.

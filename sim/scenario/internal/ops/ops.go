@@ -66,6 +66,7 @@ var ByName = map[string]Operation{
 	"read":               read,
 	"read-in-order":      readInOrder,
 	"read-ranges":        readRanges,
+	"read-shuffled":      readShuffled,
 	"record":             record,
 	"register-read":      readRegister,
 	"register-write":     writeRegister,

@@ -72,6 +72,9 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 
 		ahead := t.newRangeReader(streams.ctx, r.offset, r.advice.StreamEnd, readType)
 		ahead.hints = readHints{noFooter: !r.advice.AfterFooter, fromKernel: r.f.o.ForKernel}
+		if t.c.core.Config.DisablePrefetch {
+			ahead.hints.fromKernel = false
+		}
 		needed := r.end
 		if r.partial {
 			needed = min(needed, r.offset-r.offset%dfs.PageSizeBytes+dfs.PageSizeBytes)

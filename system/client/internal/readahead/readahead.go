@@ -40,6 +40,12 @@ const (
 	// kernel's readahead requests arrive out of order, and page faults skip a little.
 	SlackBytes = 2 << 20
 
+	// A run that begins with a read into a file's last footerBytes reads its footer. A kernel may
+	// split that read.
+	footerBytes = 256 << 10
+	// A reader that has jumped more often reaches those bytes only by chance.
+	maxJumpsBeforeFooter = 3
+
 	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
 	generationFiles = 512 // a file is forgotten after one to two times as many others were read
 	maxPrefetches   = 128 // per under-store mount; at this number, runs wait to extend their windows
@@ -80,6 +86,7 @@ type history struct {
 	// footerRead is set when a run begins with the file's last bytes. Readers of formats such as
 	// Parquet and ZIP do that, and then read only parts of the file, which may include its start.
 	footerRead bool
+	jumps      int // the runs that began in the middle of the file
 }
 
 // run is a sequence of nearly contiguous reads. A file has several runs if several programs, or
@@ -131,8 +138,8 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 	h := d.historyOf(file.File())
 	r, late := h.match(offset, length)
 	if r == nil {
-		if offset > 0 && end == file.Length && !late {
-			h.noteFooter()
+		if offset > 0 && !late {
+			h.noteJump(end > file.Length-footerBytes)
 		}
 		r = &run{
 			start: offset, end: offset, delivered: offset, fromStart: offset == 0 && !h.footerRead,
@@ -182,9 +189,14 @@ func (h *history) match(offset, length int64) (continued *run, late bool) {
 	return continued, late
 }
 
-// noteFooter records that the file's footer was read. A short run from the start of the file was
-// then only a look at its header.
-func (h *history) noteFooter() {
+// noteJump records a run that begins after the start of the file. If that reads the footer, a short
+// run from the start was only a look at the header.
+func (h *history) noteJump(toEnd bool) {
+	if !toEnd || h.jumps > maxJumpsBeforeFooter {
+		h.jumps++
+		return
+	}
+
 	h.footerRead = true
 	for _, r := range h.runs {
 		if r.length() < dfs.PageSizeBytes {

@@ -38,3 +38,25 @@ func TestLimitIsPerStore(t *testing.T) {
 		}
 	})
 }
+
+// TestFooter checks which reads count as those of a footer.
+func TestFooter(t *testing.T) {
+	const mib, length = 1 << 20, 100 << 20
+	for name, c := range map[string]struct {
+		offsets []int64
+		footer  bool
+	}{
+		"split by a kernel": {[]int64{0, length - 260<<10}, true},
+		"shuffled":          {[]int64{50 * mib, 10 * mib, 70 * mib, 30 * mib, length - 128<<10}, false},
+	} {
+		d := New(t.Context(), &host.Real{}, length)
+		file := &dfs.FileStatus{Length: length, BlockSize: length}
+		for _, offset := range c.offsets {
+			d.Begin(file, offset, 128<<10)
+		}
+
+		if got := d.Begin(file, 20*mib, 4096).AfterFooter; got != c.footer {
+			t.Errorf("%s: AfterFooter is %v", name, got)
+		}
+	}
+}

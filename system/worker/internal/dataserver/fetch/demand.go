@@ -11,12 +11,20 @@ import (
 // This file has the rule for random reads: a page that misses repeatedly is fetched whole, and a
 // file whose pages do is fetched ahead, one extent at a time.
 //
-// A scan of one column also misses a page several times, but only ever further on, so such misses
-// count for less, unless the client knows that no footer has been read. Reads that may be page faults count for more: their program expects memory.
+// A scan of some columns also misses a page several times, but in one visit, while a reader of
+// shuffled records keeps returning. Misses count for more if the client knows that no footer has
+// been read, and most if they may be page faults, whose program expects memory.
 const (
-	// maxPageFragments is the number of misses that a page may have from a reader that moves on.
-	maxPageFragments = 16
-	// Misses are forgotten after this time without another.
+	// A visit is the misses of a page within visitTime of the first.
+	visitTime     = time.Second
+	maxPageVisits = 2
+	// A page may have maxPageFragments misses, but only maxDenseFragments from a reader that has read
+	// no footer, or that reads backward.
+	maxPageFragments  = 16
+	maxDenseFragments = 3
+	// Without a footer, the pages in a file's first headBytes are fetched whole.
+	headBytes = 2 * dfs.PageSizeBytes
+	// A file's demand is forgotten after this time without another.
 	demandLifetime = 10 * time.Minute
 
 	// An extent is an aligned part of a block. It is in demand once 1/repeatedShare of it has missed
@@ -25,11 +33,12 @@ const (
 	repeatedShare = 8
 
 	// All extents of a file are in demand once possible page faults have asked for 1/faultedShare of
-	// it, after minJumps jumps. A file of up to smallMappedBytes needs no jumps.
+	// it. Unless it has at most smallMappedBytes, that also takes minFaultedBytes and minJumps.
 	minFaultBytes    = 64 << 10
-	faultedShare     = 64
-	minJumps         = 4
+	faultedShare     = 32
 	smallMappedBytes = 16 << 20
+	minFaultedBytes  = 6 << 20
+	minJumps         = 4
 
 	// An extent is fetched in ranges of this size, or in pages if its file is small.
 	aheadRangeBytes = 4 << 20
@@ -43,7 +52,7 @@ type fileDemand struct {
 	extents  map[int64]*extentDemand // by start; only those with a repeated miss or a fetch
 
 	lastRepeated int64 // the start of the last page that has missed repeatedly
-	adjacent     int   // how many such pages in a row were each next to the previous one
+	inRow        bool  // the one before was next to it
 
 	faultedBytes, lastFault int64
 	jumps                   int
@@ -99,18 +108,21 @@ func (r *reader) noteMiss() (wholePage bool) {
 	defer r.f.mu.Unlock()
 
 	d := r.demand()
+	wholePage = r.q.NoFooter && page < headBytes
+	if page > 0 && r.q.NoFooter && r.q.FromKernel && r.isPartialMiss(page) { // Some read only a header.
+		d.noteFault(r.next, r.end-r.next)
+	}
+
 	switch {
-	case r.f.inFlight[pageKey{r.ref.File, page}] != nil:
-	case r.q.NoFooter && page == 0: // Most programs begin here, and some read only a header.
+	case wholePage || !r.isPartialMiss(page):
+	case d.inRow && d.isNextToRepeated(page): // as when tar skips from header to header
+		d.lastRepeated = page
 		wholePage = true
-	case r.wantsPartOfPage():
-		wholePage = r.isRepeated(d, page)
-		if wholePage {
-			d.noteRepeated(start, page)
-		}
-		if r.q.NoFooter && r.q.FromKernel {
-			d.noteFault(r.next, r.end-r.next)
-		}
+	case r.isRepeated(r.partialPageAt(page), d.lastMiss):
+		d.inRow = d.isNextToRepeated(page)
+		d.lastRepeated = page
+		d.extent(start).repeatedBytes += dfs.PageSizeBytes
+		wholePage = true
 	}
 
 	// In a file that the cache cannot keep, extents would only displace each other.
@@ -121,24 +133,25 @@ func (r *reader) noteMiss() (wholePage bool) {
 	return wholePage
 }
 
-// isRepeated reports whether a miss at r.next repeats those of its page. It also does so for the
-// page that continues a row of such pages, as when tar skips from header to header.
-func (r *reader) isRepeated(d *fileDemand, page int64) bool {
-	if d.adjacent > 0 && d.isNextToRepeated(page) {
-		return true
-	}
+// isPartialMiss reports whether the reader needs only a part of a page that is not being fetched.
+func (r *reader) isPartialMiss(page int64) bool {
+	return r.f.inFlight[pageKey{r.ref.File, page}] == nil && r.wantsPartOfPage()
+}
 
-	p := r.partialPageAt(page)
-	switch {
-	case p == nil || len(p.fragments) == 0:
+// isRepeated reports whether a miss at r.next repeats those of its page p, which may be nil.
+func (r *reader) isRepeated(p *partialPage, now time.Time) bool {
+	if p == nil || len(p.fragments) == 0 {
 		return false
-	case len(p.fragments) >= maxPageFragments:
-		return true
 	}
 
-	returns := r.next < p.fragments[len(p.fragments)-1].end
-	dense := r.q.NoFooter && (len(p.fragments) > 2 || r.end-r.next >= minFaultBytes)
-	return (returns || dense) && d.lastMiss.Sub(p.lastMiss) < demandLifetime
+	evicted := slices.ContainsFunc(p.fragments, func(g *fragment) bool {
+		return g.start < r.end && r.next < g.end && g.data == nil && g.ready.IsSet()
+	})
+	returns := p.visits >= maxPageVisits && now.Sub(p.visitStart) >= visitTime
+	backward := r.next < p.fragments[0].start && p.fragments[0].start <= r.end
+	dense := (len(p.fragments) >= maxDenseFragments && (r.q.NoFooter || backward)) ||
+		(r.q.NoFooter && r.end-r.next >= minFaultBytes)
+	return evicted || returns || dense || len(p.fragments) >= maxPageFragments
 }
 
 func (d *fileDemand) isNextToRepeated(page int64) bool {
@@ -146,17 +159,6 @@ func (d *fileDemand) isNextToRepeated(page int64) bool {
 }
 
 func distance(a, b int64) int64 { return max(a-b, b-a) }
-
-func (d *fileDemand) noteRepeated(extent, page int64) {
-	if d.isNextToRepeated(page) {
-		d.adjacent++
-	} else {
-		d.adjacent = 0
-	}
-
-	d.lastRepeated = page
-	d.extent(extent).repeatedBytes += dfs.PageSizeBytes
-}
 
 func (d *fileDemand) noteFault(offset, length int64) {
 	if length < minFaultBytes { // The kernel reads around a fault.
@@ -175,7 +177,8 @@ func (d *fileDemand) isHigh(start, end, length int64) bool {
 	if e := d.extents[start]; e != nil && e.repeatedBytes >= max((end-start)/repeatedShare, 2*dfs.PageSizeBytes) {
 		return true
 	}
-	return d.faultedBytes > length/faultedShare && (d.jumps >= minJumps || length <= smallMappedBytes)
+	scattered := d.faultedBytes >= minFaultedBytes && d.jumps >= minJumps
+	return d.faultedBytes > length/faultedShare && (scattered || length <= smallMappedBytes)
 }
 
 // fetchAhead queues the fetches of an extent, unless they are queued already. It begins at r.next

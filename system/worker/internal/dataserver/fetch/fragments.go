@@ -51,7 +51,8 @@ type fragment struct {
 type partialPage struct {
 	fingerprint string      // of the object that the fragments came from
 	fragments   []*fragment // in order of start, including evicted ones
-	lastMiss    time.Time
+	visits      int         // see visitTime
+	visitStart  time.Time
 }
 
 // fragmentCache holds a fetcher's fragments and their history. It is guarded by the fetcher's mu.
@@ -222,7 +223,11 @@ func (r *reader) registerFragments() (run []*fragment, raced bool) {
 		}
 
 		g := &fragment{start: at, end: min(end, r.end), ready: f.h.NewEvent()}
-		p.lastMiss = f.h.Now()
+		if now := f.h.Now(); p.visits == 0 || now.Sub(p.visitStart) >= visitTime {
+			p.visits++
+			p.visitStart = now
+		}
+
 		p.fragments = append(p.fragments, g)
 		slices.SortStableFunc(p.fragments, func(a, b *fragment) int { return cmp.Compare(a.start, b.start) })
 		c.pages.Put(key, p)

@@ -34,7 +34,7 @@ func (f *fixture) fetches(q fetch.Request, want int64) {
 		f.Fatal(err)
 	}
 
-	time.Sleep(time.Second)
+	time.Sleep(time.Millisecond)
 	if got := f.fetcher.Counters.BytesFetched.Load() - before; got != want {
 		f.Errorf("reading %d+%d fetched %d bytes, want %d", q.Offset, q.Length, got, want)
 	}
@@ -70,17 +70,12 @@ func TestShortReads(t *testing.T) {
 		f.shortRead(500_000, 10, mib)
 	})
 
-	testenv.RunVirtual(t, "a return to the page", func(t *testing.T) {
-		f := setup(t, 32*mib, nil)
-		f.ref.BlockSize = 32 * mib
-		f.shortRead(5000, 10, 10)
-		f.shortRead(1000, 10, mib)
-		f.shortRead(mib+5000, 10, 10)
-		f.shortRead(mib+1000, 10, mib)
-		f.shortRead(2*mib+1000, 10, mib) // The third in a row needs no second miss.
-		f.shortRead(4*mib+5000, 10, 10)
-		time.Sleep(time.Hour)
-		f.shortRead(4*mib+1000, 10, 10)
+	testenv.RunVirtual(t, "third visit", func(t *testing.T) {
+		f := setup(t, 8*mib, nil)
+		for i, want := range []int64{10, 10, mib, 0} {
+			f.shortRead(int64(i)*1000, 10, want)
+			time.Sleep(time.Second)
+		}
 	})
 
 	testenv.RunVirtual(t, "evicted", func(t *testing.T) {
@@ -113,29 +108,34 @@ func TestFileInDemand(t *testing.T) {
 
 	testenv.RunVirtual(t, "repeated pages", func(t *testing.T) {
 		f := open(t, length, 4*length)
-		for i, want := range []int64{mib, mib, mib, block - 3*mib} {
-			f.shortRead(int64(i)*3*mib+5000, 10, 10)
-			f.shortRead(int64(i)*3*mib+1000, 10, want)
+		for visit, wants := range [][]int64{{10, 10, 10, 10}, {10, 10, 10, 10}, {mib, mib, mib, block - 3*mib}} {
+			for i, want := range wants {
+				f.shortRead(int64(i*3*mib+visit*1000), 10, want)
+			}
+			time.Sleep(time.Second)
 		}
 		f.shortRead(length-100, 10, 10)
 	})
 
-	testenv.RunVirtual(t, "a column", func(t *testing.T) {
+	testenv.RunVirtual(t, "two columns, each read by several threads", func(t *testing.T) {
+		const groupBytes = mib / 4
 		f := open(t, length, 4*length)
-		f.shortRead(mib/2, 10_000, 10_000)
-		f.shortRead(0, 10_000, mib) // One read is late.
-		for at := int64(mib); at < length; at += mib / 8 {
-			f.shortRead(at, 10_000, 10_000)
+		for _, column := range []int64{50_000, 0} {
+			for at := int64(0); at < length; at += 2 * groupBytes {
+				f.shortRead(at+groupBytes+column, 10_000, 10_000)
+				f.shortRead(at+column, 10_000, 10_000)
+			}
+			time.Sleep(time.Minute)
 		}
 	})
 
 	testenv.RunVirtual(t, "scattered faults", func(t *testing.T) {
 		f := open(t, length, 4*length)
-		for _, page := range []int64{40, 20, 50, 35} {
-			f.fault(page*mib, faultBytes)
+		for i := range int64(23) {
+			f.fault(block+i*7%32*mib, faultBytes)
 		}
 		f.fault(3*mib, block)
-		f.fault(60*mib, block)
+		f.fault(block+mib/2, block)
 	})
 
 	testenv.RunVirtual(t, "a slice", func(t *testing.T) {
