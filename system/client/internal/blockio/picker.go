@@ -2,6 +2,7 @@ package blockio
 
 import (
 	"context"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/placement"
@@ -16,13 +17,13 @@ type replicaPicker struct {
 
 	live   *placement.Ring
 	ranked []*Worker // the best-ranked workers; take extends the list if necessary
-	inUse  map[dfs.WorkerID]bool
+	inUse  []*Worker
 	failed map[dfs.WorkerID]bool // workers that have failed since the last refresh
 }
 
 // newReplicaPicker ranks the live workers for a block.
 func (c *engine) newReplicaPicker(ctx context.Context, block dfs.BlockID) (*replicaPicker, error) {
-	p := &replicaPicker{c: c, block: block, inUse: make(map[dfs.WorkerID]bool)}
+	p := &replicaPicker{c: c, block: block}
 	return p, p.refresh(ctx)
 }
 
@@ -49,8 +50,8 @@ func (p *replicaPicker) rank(n int) { p.ranked = p.c.workers.preferred(p.live.Ra
 func (p *replicaPicker) take() *Worker {
 	for {
 		for _, w := range p.ranked {
-			if !p.inUse[w.ID] && !p.failed[w.ID] && !w.Decommissioning {
-				p.inUse[w.ID] = true
+			if !p.isInUse(w) && !p.failed[w.ID] && !w.Decommissioning {
+				p.inUse = append(p.inUse, w)
 				return w
 			}
 		}
@@ -61,8 +62,14 @@ func (p *replicaPicker) take() *Worker {
 	}
 }
 
+// isInUse reports whether w may have a replica already. A worker that has lost its disk returns at
+// the same address with a new ID, and receives what an outdated list sends to the old one.
+func (p *replicaPicker) isInUse(w *Worker) bool {
+	return slices.ContainsFunc(p.inUse, func(used *Worker) bool { return used.ID == w.ID || used.Address == w.Address })
+}
+
 // fail excludes w until the next refresh.
 func (p *replicaPicker) fail(w *Worker) {
-	delete(p.inUse, w.ID)
+	p.inUse = slices.DeleteFunc(p.inUse, func(used *Worker) bool { return used.ID == w.ID })
 	p.failed[w.ID] = true
 }

@@ -223,9 +223,7 @@ func (s *throughSink) beginSide(index uint32) {
 	if owner == nil || owner.ID == s.main.worker.ID || s.w.c.core.workers.suspected(owner.Address) {
 		return
 	}
-	only := &replicaPicker{
-		c: s.w.c.core, ranked: []*Worker{owner}, inUse: map[dfs.WorkerID]bool{}, failed: map[dfs.WorkerID]bool{},
-	}
+	only := &replicaPicker{c: s.w.c.core, ranked: []*Worker{owner}, failed: map[dfs.WorkerID]bool{}}
 	s.side = s.w.newUpload(only, false)
 	s.side.replayable = false
 }
