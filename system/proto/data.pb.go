@@ -772,8 +772,8 @@ type ReadRequest struct {
 	ReadType    ReadType               `protobuf:"varint,4,opt,name=read_type,json=readType,proto3,enum=forebay.v1.ReadType" json:"read_type,omitempty"`
 	CachedOnly  bool                   `protobuf:"varint,5,opt,name=cached_only,json=cachedOnly,proto3" json:"cached_only,omitempty"`   // fail with NotFound instead of reading the under store
 	ExtraRanges []*Range               `protobuf:"bytes,6,rep,name=extra_ranges,json=extraRanges,proto3" json:"extra_ranges,omitempty"` // sent in order after the first range
-	// The client knows that the file's footer has not been read, so the read is hardly that of a column.
-	// The worker then fetches the first page at once, and others after fewer misses.
+	// The client knows that the file's footer has not been read, so the read is hardly that of a
+	// column. The worker then fetches the first page at once, and others after fewer misses.
 	NoFooter bool `protobuf:"varint,7,opt,name=no_footer,json=noFooter,proto3" json:"no_footer,omitempty"`
 	// If set, the worker may send the reader to a relay. See ReadResponse.relay.
 	Reader *Reader `protobuf:"bytes,8,opt,name=reader,proto3" json:"reader,omitempty"`

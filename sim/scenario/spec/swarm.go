@@ -169,7 +169,8 @@ func faultStream(streams *random.Streams, kind string) *rand.Rand { return strea
 var LongOperations = append([]string{
 	"append", "read-ranges", "external-create", "dirtimes", "drain", "job", "lock", "mirror", "mount",
 	"persist-status", "policy",
-	"external-change", "external-walk", "read-shuffled", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
+	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
+	"external-walk", "read-shuffled",
 	"atomic-write", "external-overwrite", "share", "symlinks", "compaction", "migrate", "commit-output",
 }, FUSEOperations...)
 

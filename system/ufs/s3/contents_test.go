@@ -39,7 +39,8 @@ func FuzzCutContents(f *testing.F) {
 		f.Add(strings.Replace(listing, old, unusual, 1))
 	}
 
-	decode := func(body string, objects []objectstore.Object) (r minio.ListBucketV2Result, _ []objectstore.Object, _ error) {
+	decode := func(body string, objects []objectstore.Object) (any, []objectstore.Object, error) {
+		var r minio.ListBucketV2Result
 		err := xml.Unmarshal([]byte(body), &r)
 		for _, o := range r.Contents {
 			o.LastModified = o.LastModified.Truncate(time.Millisecond)
@@ -53,7 +54,8 @@ func FuzzCutContents(f *testing.F) {
 		objects, rest := cutContents(body)
 		got, gotObjects, gotErr := decode(rest, objects)
 		want, wantObjects, err := decode(body, nil)
-		if err == nil && (gotErr != nil || !reflect.DeepEqual(got, want) || !reflect.DeepEqual(gotObjects, wantObjects)) {
+		same := gotErr == nil && reflect.DeepEqual(got, want) && reflect.DeepEqual(gotObjects, wantObjects)
+		if err == nil && !same {
 			t.Errorf("got %v, %v and error %v, want %v and %v", got, gotObjects, gotErr, want, wantObjects)
 		}
 	})

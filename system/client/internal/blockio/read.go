@@ -75,6 +75,7 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 		if t.c.core.Config.DisablePrefetch {
 			ahead.hints.fromKernel = false
 		}
+
 		needed := r.end
 		if r.partial {
 			needed = min(needed, r.offset-r.offset%dfs.PageSizeBytes+dfs.PageSizeBytes)

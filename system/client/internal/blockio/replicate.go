@@ -67,7 +67,7 @@ func (t *content) replicateBlock(
 		case w.Decommissioning:
 		case slices.Contains(holders, w.ID):
 			have++
-			p.inUse[w.ID] = true
+			p.inUse = append(p.inUse, w)
 		default:
 			others++
 		}

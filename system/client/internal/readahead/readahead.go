@@ -1,7 +1,7 @@
 // Package readahead detects sequential reads. One Detector sees all reads of a client, whichever
 // method, open file or interface they come from, and groups them into runs. For each read it
-// decides how far to stream ahead from the worker. While a run misses the cache, it also has workers fetch the following
-// ranges in parallel.
+// decides how far to stream ahead from the worker. While a run misses the cache, it also has
+// workers fetch the following ranges in parallel.
 //
 // Readahead is proportional to what a run has read, so a random reader causes little more to be
 // fetched than it reads. The exception is a run from the start of a file, which usually goes on to

@@ -66,7 +66,8 @@ const (
 )
 
 // Times records when parts of the namespace last matched their under stores. A new leader has only
-// the times of directory listings, which it reads on demand (saved.go). It is safe for concurrent use.
+// the times of directory listings, which it reads on demand (saved.go). It is safe for concurrent
+// use.
 type Times struct {
 	h      host.Host
 	mounts func() *mounttable.Table

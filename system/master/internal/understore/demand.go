@@ -32,7 +32,8 @@ const (
 	maxDemands = 200_000
 
 	// Once lookups have paid for the listings of two siblings, each such listing pays for
-	// siblingPages of the others, which are then listed at their first lookup. A job reads them alike.
+	// siblingPages of the others, which are then listed at their first lookup. A job reads them
+	// alike.
 	siblingPages    = 64
 	maxSiblingPages = 256
 

@@ -18,8 +18,8 @@ const (
 	// A visit is the misses of a page within visitTime of the first.
 	visitTime     = time.Second
 	maxPageVisits = 2
-	// A page may have maxPageFragments misses, but only maxDenseFragments from a reader that has read
-	// no footer, or that reads backward.
+	// A page may have maxPageFragments misses, but only maxDenseFragments from a reader that has
+	// read no footer, or that reads backward.
 	maxPageFragments  = 16
 	maxDenseFragments = 3
 	// Without a footer, the pages in a file's first headBytes are fetched whole.
@@ -27,13 +27,13 @@ const (
 	// A file's demand is forgotten after this time without another.
 	demandLifetime = 10 * time.Minute
 
-	// An extent is an aligned part of a block. It is in demand once 1/repeatedShare of it has missed
-	// repeatedly.
+	// An extent is an aligned part of a block. It is in demand once 1/repeatedShare of it has
+	// missed repeatedly.
 	extentBytes   = 64 << 20
 	repeatedShare = 8
 
-	// All extents of a file are in demand once possible page faults have asked for 1/faultedShare of
-	// it. Unless it has at most smallMappedBytes, that also takes minFaultedBytes and minJumps.
+	// All extents of a file are in demand once possible page faults have asked for 1/faultedShare
+	// of it. Unless it has at most smallMappedBytes, that also takes minFaultedBytes and minJumps.
 	minFaultBytes    = 64 << 10
 	faultedShare     = 32
 	smallMappedBytes = 16 << 20

@@ -23,8 +23,8 @@ import (
 const (
 	// minFragmentedFileBytes is the size up to which a file is always fetched in pages.
 	minFragmentedFileBytes = 4 << 20
-	// maxPartialReadBytes is the length above which a read is always fetched in pages. They are then
-	// at most twice as long.
+	// maxPartialReadBytes is the length above which a read is always fetched in pages. They are
+	// then at most twice as long.
 	maxPartialReadBytes = 2 * dfs.PageSizeBytes
 
 	// minFragmentBytes is the least that a fragment counts toward the memory limit.

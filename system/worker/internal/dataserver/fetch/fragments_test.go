@@ -97,17 +97,19 @@ func TestShortReads(t *testing.T) {
 	})
 }
 
+const largeBlock = 32 * mib
+
+func setupLarge(t *testing.T, length, capacity int64) *fixture {
+	f := setup(t, length, func(_ *fetch.Config, s *blockstore.Config) { s.Tiers[0].CapacityBytes = capacity })
+	f.ref.BlockSize = largeBlock
+	return f
+}
+
 // TestFileInDemand checks when random reads cause an extent to be fetched ahead.
 func TestFileInDemand(t *testing.T) {
-	const length, block = 64 * mib, 32 * mib
-	open := func(t *testing.T, length, capacity int64) *fixture {
-		f := setup(t, length, func(_ *fetch.Config, s *blockstore.Config) { s.Tiers[0].CapacityBytes = capacity })
-		f.ref.BlockSize = block
-		return f
-	}
-
+	const length, block = 64 * mib, largeBlock
 	testenv.RunVirtual(t, "repeated pages", func(t *testing.T) {
-		f := open(t, length, 4*length)
+		f := setupLarge(t, length, 4*length)
 		for visit, wants := range [][]int64{{10, 10, 10, 10}, {10, 10, 10, 10}, {mib, mib, mib, block - 3*mib}} {
 			for i, want := range wants {
 				f.shortRead(int64(i*3*mib+visit*1000), 10, want)
@@ -119,7 +121,7 @@ func TestFileInDemand(t *testing.T) {
 
 	testenv.RunVirtual(t, "two columns, each read by several threads", func(t *testing.T) {
 		const groupBytes = mib / 4
-		f := open(t, length, 4*length)
+		f := setupLarge(t, length, 4*length)
 		for _, column := range []int64{50_000, 0} {
 			for at := int64(0); at < length; at += 2 * groupBytes {
 				f.shortRead(at+groupBytes+column, 10_000, 10_000)
@@ -130,7 +132,7 @@ func TestFileInDemand(t *testing.T) {
 	})
 
 	testenv.RunVirtual(t, "scattered faults", func(t *testing.T) {
-		f := open(t, length, 4*length)
+		f := setupLarge(t, length, 4*length)
 		for i := range int64(23) {
 			f.fault(block+i*7%32*mib, faultBytes)
 		}
@@ -139,7 +141,7 @@ func TestFileInDemand(t *testing.T) {
 	})
 
 	testenv.RunVirtual(t, "a slice", func(t *testing.T) {
-		f := open(t, length, 4*length)
+		f := setupLarge(t, length, 4*length)
 		for _, page := range []int64{60, 10, 50, 15, 40} { // An HDF5 reader finds its way.
 			f.fetches(fetch.Request{Offset: page * mib, Length: 4096, NoFooter: true, FromKernel: true}, 4096)
 		}
@@ -150,9 +152,9 @@ func TestFileInDemand(t *testing.T) {
 		f.fault(22*mib, mib)
 	})
 
-	testenv.RunVirtual(t, "a small mapped file", func(t *testing.T) { open(t, 6*mib, length).fault(2*mib, 6*mib) })
-	testenv.RunVirtual(t, "a header", func(t *testing.T) { open(t, 6*mib, length).fault(0, mib) })
-	testenv.RunVirtual(t, "a small cache", func(t *testing.T) { open(t, 6*mib, 10*mib).fault(2*mib, faultBytes) })
+	testenv.RunVirtual(t, "a small file", func(t *testing.T) { setupLarge(t, 6*mib, length).fault(2*mib, 6*mib) })
+	testenv.RunVirtual(t, "a header", func(t *testing.T) { setupLarge(t, 6*mib, length).fault(0, mib) })
+	testenv.RunVirtual(t, "a small cache", func(t *testing.T) { setupLarge(t, 6*mib, 10*mib).fault(2*mib, faultBytes) })
 }
 
 // TestShortReadOfChangedObject checks that a fragment of another version is neither returned nor

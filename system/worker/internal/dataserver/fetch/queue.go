@@ -21,7 +21,8 @@ const (
 	queueIdleTime = time.Minute
 )
 
-// Guess fetches data that nobody has asked for yet. It reports whether it has waited for a fetch.
+// Guess fetches data that no reader has asked for yet. It reports whether it has waited for a
+// fetch.
 type Guess func() (fetched bool)
 
 type queueKey struct {

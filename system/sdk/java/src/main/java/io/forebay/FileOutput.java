@@ -54,7 +54,7 @@ public final class FileOutput extends OutputStream {
   private long sent; // the offset of page
   private Spool segment = new Spool();
   private Upload upload; // has all of the segment; null if there is none
-  private final Set<String> holders = new HashSet<>(); // the workers that have committed the segment
+  private final Set<String> holders = new HashSet<>(); // the addresses that have committed the segment
   private int replicas = 1;
   private boolean closed;
   private IOException failure;
@@ -169,7 +169,7 @@ public final class FileOutput extends OutputStream {
   private void commitSegment() throws IOException {
     while (holders.size() < replicas) {
       withFailover(fresh -> upload.commit());
-      holders.add(upload.worker.getId());
+      holders.add(upload.worker.getAddress());
       upload = null;
     }
     holders.clear();
@@ -226,7 +226,7 @@ public final class FileOutput extends OutputStream {
           throw e;
         }
         last = e;
-        tried.add(upload.worker.getId());
+        tried.add(upload.worker.getAddress());
         upload.cancel();
         upload = null;
       }
@@ -247,7 +247,7 @@ public final class FileOutput extends OutputStream {
       source = client.route(source, 0, 0).getFile();
     }
     for (PlacedWorker worker : masters.transport.order(route.getBlocks(0).getWorkersList())) {
-      if (!tried.contains(worker.getId())) {
+      if (!tried.contains(worker.getAddress())) {
         return new Upload(worker, route.getHeader());
       }
     }
