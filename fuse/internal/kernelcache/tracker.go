@@ -10,7 +10,7 @@
 package kernelcache
 
 import (
-	"maps"
+	"cmp"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -91,7 +91,7 @@ func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, r
 		t.inodes.Each(func(n *inode.Node) {
 			if !n.InSnapshot() {
 				n.LeasedUntil.Store(math.MaxUint32)
-				t.enqueue(n, inode.Dentry{})
+				t.enqueue(n, notice{repeat: true})
 			}
 		})
 	}
@@ -119,7 +119,7 @@ func (t *Tracker) seconds() uint32 { return uint32(time.Since(t.created) / time.
 // nil.
 func (t *Tracker) Renamed(n *inode.Node) {
 	if n != nil && n.LeasedUntil.Load() != 0 {
-		t.names.add(n.ID, inode.Dentry{})
+		t.names.add(n.ID, notice{repeat: true})
 	}
 }
 
@@ -135,35 +135,42 @@ func (t *Tracker) invalidate(path dfs.Path, scope fuseclient.Scope) {
 
 	now := t.seconds()
 	t.inodes.Walk(path, depth, func(n *inode.Node, at inode.Dentry) {
-		if n.LeasedUntil.Load() > now {
-			t.enqueue(n, at)
+		if until := n.LeasedUntil.Load(); until > now {
+			// Only a node that was marked within replySeconds can have a reply in flight.
+			t.enqueue(n, notice{at: at, repeat: until-now >= uint32(maxTimeout/time.Second)})
 		}
 	})
 }
 
-func (t *Tracker) enqueue(n *inode.Node, at inode.Dentry) {
-	t.names.add(n.ID, at)
-	t.attributes.add(n.ID, at)
+func (t *Tracker) enqueue(n *inode.Node, x notice) {
+	t.names.add(n.ID, x)
+	t.attributes.add(n.ID, x)
 }
 
-// queue is a set of nodes to invalidate, each with the name that it had. It never drops a node.
-// Instead, the tracker stops granting timeouts while the queue is full.
+// notice is the invalidation of one node.
+type notice struct {
+	at     inode.Dentry // the name that the node had
+	repeat bool         // see queue.run
+}
+
+// queue is a set of nodes to invalidate. It never drops a node. Instead, the tracker stops
+// granting timeouts while the queue is full.
 type queue struct {
 	mu    sync.Mutex
-	nodes map[uint64]inode.Dentry
+	nodes map[uint64]notice
 	wake  chan struct{}
 }
 
-func (q *queue) add(id uint64, at inode.Dentry) {
+func (q *queue) add(id uint64, x notice) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
 	if q.nodes == nil {
-		q.nodes = make(map[uint64]inode.Dentry)
+		q.nodes = make(map[uint64]notice)
 	}
-	if q.nodes[id] == (inode.Dentry{}) {
-		q.nodes[id] = at
-	}
+
+	queued := q.nodes[id]
+	q.nodes[id] = notice{at: cmp.Or(queued.at, x.at), repeat: queued.repeat || x.repeat}
 
 	select {
 	case q.wake <- struct{}{}:
@@ -177,37 +184,41 @@ func (q *queue) full() bool {
 	return len(q.nodes) >= maxQueued
 }
 
-func (q *queue) drain() (nodes map[uint64]inode.Dentry) {
+func (q *queue) drain() (nodes map[uint64]notice) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	nodes, q.nodes = q.nodes, nil
 	return nodes
 }
 
-// run calls notify for each queued node, without holding a lock. It repeats each call one to two
-// seconds later. A LOOKUP or GETATTR reply that was in flight during the first call can put the
+// run calls notify for each queued node, without holding a lock. It repeats the call one to two
+// seconds later if a LOOKUP or GETATTR reply may have been in flight. Such a reply can put the
 // stale data back into the kernel's cache, and there is no way to detect that.
 func (q *queue) run(done <-chan struct{}, notify func(uint64, inode.Dentry)) {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 
-	var batch, older map[uint64]inode.Dentry
-	for recent := make(map[uint64]inode.Dentry); ; {
+	var batch, older map[uint64]notice
+	for recent := make(map[uint64]notice); ; {
 		select {
 		case <-done:
 			return
 		case <-q.wake:
 			time.Sleep(batchDelay)
 			batch = q.drain()
-			maps.Copy(recent, batch)
+			for id, x := range batch {
+				if x.repeat {
+					recent[id] = x
+				}
+			}
 		case <-ticker.C:
 			batch = older
 			older = recent
-			recent = make(map[uint64]inode.Dentry)
+			recent = make(map[uint64]notice)
 		}
 
-		for id, at := range batch {
-			notify(id, at)
+		for id, x := range batch {
+			notify(id, x.at)
 		}
 	}
 }

@@ -40,18 +40,37 @@ func testOnlyLeasedNodesAreInvalidated(t *testing.T) {
 	}
 }
 
-// TestInvalidationIsRepeated checks that each invalidation is sent twice.
+// TestInvalidationIsRepeated checks that an invalidation can be sent twice.
 func TestInvalidationIsRepeated(t *testing.T) { testenv.Virtual(t, testInvalidationIsRepeated) }
 
 func testInvalidationIsRepeated(t *testing.T) {
 	d, sent := &queue{wake: make(chan struct{}, 1)}, make(chan uint64, 2)
 	go d.run(t.Context().Done(), func(id uint64, _ inode.Dentry) { sent <- id })
-	d.add(7, inode.Dentry{})
+	d.add(7, notice{repeat: true})
 	for range 2 {
 		select {
 		case <-sent:
 		case <-time.After(20 * time.Second):
 			t.Fatal("the invalidation was not sent twice")
+		}
+	}
+}
+
+// TestOnlyRecentNodesAreRepeated checks that a node is invalidated twice only if its reply may be
+// in flight.
+func TestOnlyRecentNodesAreRepeated(t *testing.T) { testenv.Virtual(t, testOnlyRecentNodesAreRepeated) }
+
+func testOnlyRecentNodesAreRepeated(t *testing.T) {
+	inodes := inode.NewTable(host.NewReal(), dfs.Root, nil)
+	tr := NewTracker(inodes)
+	n := inodes.Enter(inode.Entry{Dentry: inode.Dentry{Parent: inode.RootID, Name: "f"}, Inode: 9})
+	n.LeasedUntil.Store(uint32(maxTimeout/time.Second) + replySeconds)
+
+	for _, want := range []bool{true, false} {
+		time.Sleep(replySeconds * time.Second)
+		tr.invalidate("/f", fuseclient.Entry)
+		if x, queued := tr.names.drain()[n.ID]; !queued || x.repeat != want {
+			t.Errorf("after %d s: queued %v, repeated %v", tr.seconds(), queued, x.repeat)
 		}
 	}
 }
