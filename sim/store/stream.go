@@ -108,6 +108,29 @@ func (w *writer) Write(p []byte) (int, error) {
 	return taken, nil
 }
 
+// Rewrite implements ufs.Writer. A model whose fingerprints come late cannot rewrite, so that both
+// kinds of store are simulated.
+func (w *writer) Rewrite(p []byte, offset int64) error {
+	if w.prepared != nil || w.done {
+		return ufs.ErrWriterState("write", w.path)
+	}
+	if w.h.s.model.LateFingerprints {
+		return ufs.ErrCannotRewrite(w.path)
+	}
+	if err := w.h.transferChunk(w.ctx, "write", w.path, len(p), true); err != nil {
+		return err
+	}
+
+	data := w.sink.data
+	if w.sink.known {
+		data = w.sink.id.Bytes(int(w.sink.size))
+	}
+	copy(data[offset:], p)
+	w.sink = sink{}
+	w.sink.add(data)
+	return nil
+}
+
 // Prepare implements ufs.Writer.
 func (w *writer) Prepare(ctx context.Context) (string, error) {
 	if w.done {

@@ -106,6 +106,12 @@ func ErrWriterState(op, path string) error {
 	return dfs.Errorf(dfs.InvalidArgument, op, path, "the writer is already prepared, committed or aborted")
 }
 
+// ErrCannotRewrite returns the error for a call of Writer.Rewrite that a store cannot carry out.
+func ErrCannotRewrite(path string) error {
+	return dfs.Errorf(dfs.UnsupportedFeature, "rewrite", path,
+		"the under store cannot replace that range of an upload: write the file again")
+}
+
 // WriteChecker is implemented by stores whose writers need not contact the store before Commit.
 // Call it through CheckWritable.
 type WriteChecker interface {

@@ -131,6 +131,10 @@ func (w finalWriter) Splice(e Extent) (bool, error) {
 	return spliced, FinalError(err)
 }
 
+func (w finalWriter) Rewrite(p []byte, offset int64) error {
+	return FinalError(w.Writer.Rewrite(p, offset))
+}
+
 func (w finalWriter) Prepare(ctx context.Context) (string, error) {
 	fingerprint, err := w.Writer.Prepare(ctx)
 	return fingerprint, FinalError(err)

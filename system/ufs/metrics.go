@@ -241,6 +241,14 @@ func (w *meteredWriter) Write(p []byte) (int, error) {
 	return n, err
 }
 
+func (w *meteredWriter) Rewrite(p []byte, offset int64) error {
+	err := w.Writer.Rewrite(p, offset)
+	if err == nil {
+		w.m.c.ops[OpWrite].bytes.Add(int64(len(p)))
+	}
+	return err
+}
+
 func (w *meteredWriter) Prepare(ctx context.Context) (string, error) {
 	fingerprint, err := w.Writer.Prepare(ctx)
 	if err != nil {

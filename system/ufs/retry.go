@@ -351,6 +351,11 @@ func (w *retryWriter) Splice(e Extent) (spliced bool, err error) {
 	return spliced, err
 }
 
+func (w *retryWriter) Rewrite(p []byte, offset int64) error {
+	_, err := w.r.do(w.ctx, func() error { return w.Writer.Rewrite(p, offset) })
+	return err
+}
+
 func (w *retryWriter) Prepare(ctx context.Context) (fingerprint string, err error) {
 	_, err = w.r.do(ctx, func() error { fingerprint, err = w.Writer.Prepare(ctx); return err })
 	return fingerprint, err

@@ -170,6 +170,13 @@ func (w *throttledWriter) Write(p []byte) (int, error) {
 	return w.Writer.Write(p)
 }
 
+func (w *throttledWriter) Rewrite(p []byte, offset int64) error {
+	if err := w.t.bytes.take(w.ctx, "write", w.path, float64(len(p))); err != nil {
+		return err
+	}
+	return w.Writer.Rewrite(p, offset)
+}
+
 func (t *throttle) Remove(ctx context.Context, path string) error {
 	if err := t.requests.take(ctx, "remove", path, 1); err != nil {
 		return err

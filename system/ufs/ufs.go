@@ -156,8 +156,8 @@ type Store interface {
 	// length is unknown, because another program is writing it.
 	Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error)
 	// Create starts writing an object. It neither looks at nor changes anything that other programs
-	// see, and in an object store it sends no request. ctx applies only to the writer's Write and
-	// Splice calls.
+	// see, and in an object store it sends no request. ctx applies only to the writer's Write,
+	// Splice and Rewrite calls.
 	Create(ctx context.Context, path string, o CreateOptions) (Writer, error)
 	// Remove removes an object, a symbolic link or an empty directory.
 	Remove(ctx context.Context, path string) error
@@ -172,15 +172,19 @@ type Store interface {
 	Close() error
 }
 
-// Writer writes one object sequentially. It is not safe for concurrent use.
+// Writer writes one object. It is not safe for concurrent use.
 //
-// After an Unavailable error, Write may be repeated with the unwritten bytes (p[n:]), and Prepare
-// and Commit may be repeated as they are.
+// After an Unavailable error, Write may be repeated with the unwritten bytes (p[n:]), and Rewrite,
+// Prepare and Commit may be repeated as they are.
 type Writer interface {
 	io.Writer
 	// Splice appends an extent without transferring its data, and reports whether it did. If it
 	// returns false or an error, it has appended nothing. Most callers use Append.
 	Splice(e Extent) (bool, error)
+	// Rewrite replaces bytes that were written before. An object store can only replace whole
+	// parts, which consecutive calls must cover. This call or Prepare returns UnsupportedFeature if
+	// they do not, or if the store cannot replace anything.
+	Rewrite(p []byte, offset int64) error
 	// Prepare ends the data and does all slow work, but makes nothing visible. It returns the
 	// fingerprint that the object will have, or "" if that cannot be known yet. It is idempotent.
 	// An object that an object store receives in one request stays in memory.

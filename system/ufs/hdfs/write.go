@@ -53,6 +53,9 @@ func (s *Store) Create(ctx context.Context, p string, o ufs.CreateOptions) (ufs.
 	return &writer{s: s, ctx: ctx, path: p}, nil
 }
 
+// Rewrite implements ufs.Writer. HDFS can only append.
+func (w *writer) Rewrite([]byte, int64) error { return ufs.ErrCannotRewrite(w.path) }
+
 // closestAncestor returns the absolute name of the deepest existing directory above p.
 func (s *Store) closestAncestor(c *client, p string) (string, error) {
 	for {

@@ -105,6 +105,15 @@ func (w *writer) Write(p []byte) (int, error) {
 	return n, convert(err, "write", w.path)
 }
 
+// Rewrite implements ufs.Writer.
+func (w *writer) Rewrite(p []byte, offset int64) error {
+	if w.sealed {
+		return ufs.ErrWriterState("write", w.path)
+	}
+	_, err := w.f.WriteAt(p, offset)
+	return convert(err, "write", w.path)
+}
+
 // Prepare implements ufs.Writer.
 func (w *writer) Prepare(ctx context.Context) (string, error) {
 	const op = "commit"

@@ -457,6 +457,15 @@ func (w *writer) Write(p []byte) (int, error) {
 	return w.data.Write(p)
 }
 
+// Rewrite implements ufs.Writer.
+func (w *writer) Rewrite(p []byte, offset int64) error {
+	if w.done || w.fingerprint != "" {
+		return ufs.ErrWriterState("write", w.path)
+	}
+	copy(w.data.Bytes()[offset:], p)
+	return nil
+}
+
 // Prepare implements ufs.Writer.
 func (w *writer) Prepare(ctx context.Context) (string, error) {
 	if err := ctx.Err(); err != nil {

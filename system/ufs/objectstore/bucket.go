@@ -178,7 +178,10 @@ type Config struct {
 	PartBytes   int64
 	MaxParts    int
 	CopiesParts bool
-	Storage     dfs.Storage // the defaults that the bucket passes to ChooseStorage
+	// ReplacesParts is set if a part may be written again, and Upload.Complete then verifies that
+	// the server has the part that it lists.
+	ReplacesParts bool
+	Storage       dfs.Storage // the defaults that the bucket passes to ChooseStorage
 	// MD5Versions is set if the version that Put returns is normally the MD5 hash of the content.
 	MD5Versions bool
 	// EarlyConditions is set if the server checks a condition when a request begins, so that

@@ -2,6 +2,7 @@ package objectstore
 
 import (
 	"context"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
@@ -46,10 +47,14 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 		part := e
 		part.Offset, part.Length = e.Offset+e.Length*i/count, e.Length*(i+1)/count-e.Length*i/count
 		part.Last = e.Last && i == count-1
-		w.addPart(0, func(ctx context.Context, number int) (Part, error) { return w.copyPart(ctx, number, part) })
-	}
+		w.size += part.Length
+		w.addPart(w.size)
 
-	w.size += e.Length
+		p := &pendingPart{number: len(w.parts)}
+		p.send = func(ctx context.Context, number int) (Part, error) { return w.copyPart(ctx, number, part) }
+		w.pending = append(w.pending, p)
+		w.start(p)
+	}
 	return true, nil
 }
 
@@ -74,4 +79,58 @@ func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (p
 		return part, ufs.ErrChanged(source)
 	}
 	return part, err
+}
+
+// rewrittenPart is the new content of a part, of which Rewrite has received the first filled bytes.
+type rewrittenPart struct {
+	number int
+	data   []byte
+	filled int64
+}
+
+// Rewrite implements ufs.Writer. It uploads a part again once it has all of it.
+func (w *writer) Rewrite(p []byte, offset int64) error {
+	if w.sealed {
+		return ufs.ErrWriterState("write", w.path)
+	}
+	if buffered := w.size - int64(len(w.buffer)); offset >= buffered {
+		copy(w.buffer[offset-buffered:], p)
+		return nil
+	}
+
+	index, _ := slices.BinarySearch(w.ends, offset+1)
+	start, end := int64(0), w.ends[index]
+	if index > 0 {
+		start = w.ends[index-1]
+	}
+	if !w.s.cfg.ReplacesParts || end-start > w.s.cfg.PartBytes || offset+int64(len(p)) > end {
+		return ufs.ErrCannotRewrite(w.path)
+	}
+
+	if w.rewritten == nil {
+		w.rewritten = &rewrittenPart{number: index + 1, data: make([]byte, end-start)}
+	}
+	r := w.rewritten
+	if r.number != index+1 || r.filled != offset-start {
+		return ufs.ErrCannotRewrite(w.path)
+	}
+
+	copy(r.data[r.filled:], p)
+	if offset+int64(len(p)) < end {
+		r.filled += int64(len(p))
+		return nil
+	}
+
+	// The earlier upload of this part must not overtake the new one.
+	if i := slices.IndexFunc(w.pending, func(p *pendingPart) bool { return p.number == r.number }); i >= 0 {
+		if err := w.await(w.ctx, len(w.pending)-i-1); err != nil {
+			return err
+		}
+	}
+	if err := w.putPart(w.ctx, r.number, r.data); err != nil {
+		return err
+	}
+
+	w.rewritten = nil
+	return nil
 }

@@ -14,9 +14,13 @@ import (
 // also checks the condition with a HEAD. A measurement thus only saves requests, and a store works
 // without one.
 
-// checksPerMeasurement is the number of HEADs after which a store measures its server. That keeps
-// the cost of measuring, about ten requests, away from processes that write little.
-const checksPerMeasurement = 32
+// A store measures its server after this many HEADs. That keeps the cost of measuring, about ten
+// requests, away from processes that write little. New files count more than the objects of a
+// rename, because more of them usually follow.
+const (
+	checksPerMeasurement  = 32
+	createsPerMeasurement = 4
+)
 
 // maxUncheckedBytes is the longest body whose condition is left to the server alone. A server may
 // refuse a longer one by closing the connection, which leaves the outcome unknown.
@@ -37,23 +41,23 @@ type measurement struct {
 	checks   atomic.Int64
 }
 
-// enforced returns what the server is known to enforce. If it is called often while nothing is
-// known, it starts a measurement, and after a failure another one at doubling intervals.
-func (s *Store) enforced(ctx context.Context) ufs.Enforcement {
+// enforced returns what the server is known to enforce. If nothing is known after the given number
+// of calls, it starts a measurement, and after a failure another one at doubling intervals.
+func (s *Store) enforced(ctx context.Context, calls int64) ufs.Enforcement {
 	if e := s.measured.result.Load(); e != nil {
 		return *e
 	}
 
 	n := s.measured.checks.Add(1)
-	if n >= checksPerMeasurement && n&(n-1) == 0 {
+	if n >= calls && n&(n-1) == 0 {
 		inBackground(ctx, s.h, func(ctx context.Context) { _, _ = s.measure(ctx, false) })
 	}
 	return ufs.Enforcement{}
 }
 
 // needsCheck reports whether a Put of body must check c first. That is so unless the server is
-// known to enforce c.
-func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition) bool {
+// known to enforce c. See enforced for calls.
+func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition, calls int64) bool {
 	if c == (ufs.Condition{}) {
 		return false
 	}
@@ -61,7 +65,7 @@ func (s *Store) needsCheck(ctx context.Context, body *Body, c ufs.Condition) boo
 		return true
 	}
 
-	e := s.enforced(ctx)
+	e := s.enforced(ctx, calls)
 	if c.Absent {
 		return !e.Absent
 	}

@@ -124,7 +124,7 @@ func (s *Store) rewrite(ctx context.Context, b Rewriter, from, to string, o copy
 	}
 
 	source.Replaces = o.replaces
-	c := &commit{s: s, checkFirst: s.needsCheck(ctx, body, o.condition)}
+	c := &commit{s: s, checkFirst: s.needsCheck(ctx, body, o.condition, checksPerMeasurement)}
 	c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
 		return b.PutCopy(ctx, source, to, body, condition)
 	}

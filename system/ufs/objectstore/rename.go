@@ -160,7 +160,7 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 // deleteRenamed deletes the source of a file's committed rename, unless it has changed.
 func (s *Store) deleteRenamed(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	copied := o.Progress.Committed
-	if o.Resume || !s.enforced(ctx).Source {
+	if o.Resume || !s.enforced(ctx, checksPerMeasurement).Source {
 		// In S3 and Swift, a newer object with the same bytes differs only in its time.
 		now, exists, err := s.find(ctx, opRename, s.key(from))
 		if !exists || now.Version != copied.Fingerprint || now.ModTime.Unix() != copied.ModTime.Unix() {

@@ -36,7 +36,7 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 
 // writer uploads an object. It fills one part while earlier parts are uploaded in the background.
 // If a part fails, the first call that waits for it returns the error, and the next one sends the
-// part again. ctx applies to Write and Splice; Prepare and Commit have their own.
+// part again. ctx applies to Write, Splice and Rewrite; Prepare and Commit have their own.
 type writer struct {
 	s          *Store
 	ctx        context.Context
@@ -62,7 +62,9 @@ type writer struct {
 	encryption dfs.Storage
 	record     uploadRecord
 	parts      []Part         // has a zero element for each pending part
-	pending    []*pendingPart // in the order of their numbers
+	ends       []int64        // the offset in the object at which each part ends
+	pending    []*pendingPart // in the order in which they were started
+	rewritten  *rewrittenPart // the part that Rewrite has begun to replace, or nil
 	spare      []byte         // the buffer of a part that has been uploaded
 	copies     *host.Semaphore
 	partsCtx   context.Context
@@ -182,39 +184,47 @@ func (w *writer) flush(ctx context.Context) error {
 	}
 
 	w.s.keepRecord(ctx, &w.record)
-	limit := concurrentParts
-	data := w.buffer
-	reserved := int64(0)
-	if w.s.cfg.SequentialParts {
-		limit = 1
+	if err := w.putPart(ctx, len(w.parts)+1, w.buffer); err != nil {
+		return err
 	}
 
-	for len(w.pending) > 0 && reserved == 0 {
-		if len(w.pending) < limit && w.s.partMemory.TryAcquire(int64(cap(data))) {
-			reserved = int64(cap(data))
-		} else if err := w.await(ctx, len(w.pending)-1); err != nil {
-			return err
-		}
-	}
-
-	w.addPart(reserved, func(ctx context.Context, number int) (Part, error) {
-		part, err := w.upload.PutPart(ctx, number, data)
-		return part, w.s.convertForBucket(err, "write", w.s.key(w.path))
-	}).data = data
-
+	w.addPart(w.size)
 	w.buffer = w.spare
 	w.spare = nil
 	w.aligning = false
 	return nil
 }
 
-// addPart starts to send the next part.
-func (w *writer) addPart(reserved int64, send func(context.Context, int) (Part, error)) *pendingPart {
+// addPart records that the next part ends at the given offset of the object.
+func (w *writer) addPart(end int64) {
 	w.parts = append(w.parts, Part{})
-	p := &pendingPart{number: len(w.parts), send: send, reserved: reserved}
+	w.ends = append(w.ends, end)
+}
+
+// putPart starts to upload a part, and takes ownership of data unless it fails. It waits while too
+// many parts are pending.
+func (w *writer) putPart(ctx context.Context, number int, data []byte) error {
+	limit := concurrentParts
+	if w.s.cfg.SequentialParts {
+		limit = 1
+	}
+
+	p := &pendingPart{number: number, data: data}
+	for len(w.pending) > 0 && p.reserved == 0 {
+		if len(w.pending) < limit && w.s.partMemory.TryAcquire(int64(cap(data))) {
+			p.reserved = int64(cap(data))
+		} else if err := w.await(ctx, len(w.pending)-1); err != nil {
+			return err
+		}
+	}
+
+	p.send = func(ctx context.Context, number int) (Part, error) {
+		part, err := w.upload.PutPart(ctx, number, data)
+		return part, w.s.convertForBucket(err, "write", w.s.key(w.path))
+	}
 	w.pending = append(w.pending, p)
 	w.start(p)
-	return p
+	return nil
 }
 
 func (w *writer) start(p *pendingPart) {
@@ -286,6 +296,9 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 
 // prepareUpload waits until the server has all parts. It can be repeated after an error.
 func (w *writer) prepareUpload(ctx context.Context) error {
+	if w.rewritten != nil {
+		return ufs.ErrCannotRewrite(w.path)
+	}
 	if err := w.flush(ctx); err != nil {
 		return err
 	}
@@ -319,7 +332,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 		if err != nil {
 			return ufs.Entry{}, err
 		}
-		w.commit.checkFirst = !checked && w.s.needsCheck(ctx, w.body, o.If)
+		w.commit.checkFirst = !checked && w.s.needsCheck(ctx, w.body, o.If, createsPerMeasurement)
 	} else if err := w.checkEncryption(ctx, o.If); err != nil {
 		return ufs.Entry{}, err
 	}
@@ -365,6 +378,7 @@ func (w *writer) release() {
 	w.sealed = true
 	w.buffer = nil
 	w.spare = nil
+	w.rewritten = nil
 	w.body = nil
 	w.commit = nil
 }

@@ -59,7 +59,8 @@ func Open(ctx context.Context, h host.Host, name, prefix string, mountOptions ma
 
 	return objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "s3://" + name, Prefix: prefix, PartBytes: o.PartBytes, MaxParts: maxParts, CopiesParts: true,
-		Storage: b.storage, FlatListing: true, MD5Versions: o.encryption != "aws:kms" && o.kmsKey == "",
+		ReplacesParts: true,
+		Storage:       b.storage, FlatListing: true, MD5Versions: o.encryption != "aws:kms" && o.kmsKey == "",
 	})
 }
 

@@ -63,3 +63,32 @@ func testAppend(t TB, f *fixture) {
 	_, err = build(extent(0, size))
 	f.want(dfs.Stale, "copy from a changed object", err)
 }
+
+// testRewrite replaces bytes of an unfinished object: all of them, which any store that rewrites
+// can do, and then a few, which it may refuse. A refusal must never yield an object.
+func testRewrite(t TB, f *fixture) {
+	const piece = 1 << 20
+	size := max(f.o.BigObjectBytes, piece)
+	for _, changed := range []int64{size, 1} {
+		want := make([]byte, size)
+		w, err := f.s.Create(f.ctx, "new", ufs.CreateOptions{})
+		f.ok("create", err)
+		_, err = w.Write(want)
+		f.ok("write", err)
+
+		_, _ = rand.NewChaCha8([32]byte{}).Read(want[:changed]) // It never fails.
+		for at := int64(0); at < changed && err == nil; at += piece {
+			err = w.Rewrite(want[at:min(at+piece, changed)], at)
+		}
+		if err == nil {
+			_, err = w.Commit(f.ctx, ufs.CommitOptions{Mode: 0o644})
+		}
+		w.Abort()
+
+		if err != nil {
+			f.want(dfs.UnsupportedFeature, "rewrite", err)
+		} else if f.get("new") != string(want) {
+			t.Errorf("after %d bytes were rewritten, the object differs", changed)
+		}
+	}
+}

@@ -70,6 +70,7 @@ var cases = []testCase{
 	{"Random", testRandom}, {"Exclusive", testExclusive}, {"NoReplace", testNoReplace}, {"Symlinks", testSymlinks},
 	{"IfFingerprint", testIfFingerprint}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
 	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
+	{"Rewrite", testRewrite},
 	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces},
 	{"RenameFingerprints", testRenameFingerprints}, {"RemoveFiles", testRemoveFiles},
 	{"Versions", testVersions}, {"SnapshotRepository", testSnapshotRepository},
