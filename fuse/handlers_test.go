@@ -456,6 +456,7 @@ func testUnsent(t *testing.T, f *testFS) {
 	for i := range times {
 		name := "unsent"
 		file := f.create(t, name, 0)
+		f.fsync(file.Fh) // The write that the creation has opened would not be denied.
 		f.write(file.Fh, 0, fmt.Sprintf("content %d", i))
 
 		f.withDeniedClient(func() {
@@ -611,7 +612,9 @@ func testRenamedMeanwhile(t *testing.T, f *testFS) {
 			t.Fatal(status)
 		}
 
+		f.fsync(out.Fh) // The write that the creation has opened needs no path.
 		f.write(out.Fh, 0, "content")
+
 		from, to := dfs.Path(fmt.Sprintf("/logs%t/log", above)), dfs.Path(fmt.Sprintf("/logs%t/log.1", above))
 		moved := f.Inodes.Get(out.NodeId)
 		parent := dir.NodeId

@@ -207,7 +207,7 @@ func TestStreaming(t *testing.T) {
 		}
 		f.checkObject(t, "model", want)
 	}
-	testenv.Until(t, "the canceled upload is aborted", func() bool { return f.Uploads() == 0 })
+	testenv.Until(t, "no upload is left", func() bool { return f.Uploads() == 0 })
 }
 
 // TestSparse checks that holes take no space in the staging directory or in a directory store.

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/remotestore"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -162,6 +163,11 @@ func (m *measurement) prepare(c *cluster) map[int][]string {
 
 // sample measures the operation once.
 func (m *measurement) sample(c *cluster, path string, sizeBytes int, pause time.Duration) {
+	if m.creates {
+		_, err := c.setup.LoadMetadata(c.Context(), string(dfs.Path(path).Parent()), false)
+		c.must(err)
+	}
+
 	name, err := m.fs.enter(path)
 	c.must(err)
 	if m.before != nil {

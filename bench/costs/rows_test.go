@@ -35,6 +35,8 @@ const (
 type row struct {
 	name  string
 	large bool
+	// creates has the directory listed before each sample, because an old listing costs requests.
+	creates bool
 	// paths makes the files for n samples, and returns the path for each.
 	paths func(c *cluster, n, sizeBytes int) []string
 	// before, if not nil, runs before each sample and is not counted.
@@ -48,12 +50,12 @@ var rows = []row{
 	{name: "open", paths: cachedFiles, before: fileSystem.stat, run: fileSystem.open},
 	{name: "stat", paths: cachedFiles, run: fileSystem.stat},
 	{name: "list 1,000 entries", paths: fullDirectories, before: fileSystem.stat, run: fileSystem.list},
-	{name: "small create", paths: newNames, run: fileSystem.write},
-	{name: "mkdir", paths: newNames, run: fileSystem.mkdir},
+	{name: "small create", paths: newNames, creates: true, run: fileSystem.write},
+	{name: "mkdir", paths: newNames, creates: true, run: fileSystem.mkdir},
 	{name: "rename", paths: uncachedFiles, run: fileSystem.rename},
 	{name: "removal", paths: uncachedFiles, run: fileSystem.remove},
 	{name: "warm read of 1 GiB", large: true, paths: cachedFiles, run: fileSystem.read},
-	{name: "write of 1 GiB", large: true, paths: newNames, run: fileSystem.write},
+	{name: "write of 1 GiB", large: true, paths: newNames, creates: true, run: fileSystem.write},
 	// This comes last, because a client stops trying short-circuit reads after several misses.
 	{name: "cold small read", paths: uncachedFiles, run: fileSystem.read},
 }

@@ -165,6 +165,42 @@ func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
 	w.w.SetBuffered(modTime, baseModTime, written)
 }
 
+// Rewrite replaces the range [start, end), which was written before, by the bytes that r has there.
+// An object store uploads the affected parts again, so the range should consist of whole parts.
+// Rewrite or a later call returns UnsupportedFeature if the store, the write type or the placement
+// of the blocks does not allow it.
+//
+// Unstable: for Forebay's own packages.
+func (w *Writer) Rewrite(r io.ReaderAt, start, end int64) error { return w.w.Rewrite(r, start, end) }
+
+// UseStagingFile says, before the first write, that the local file at path will have the same
+// content. If the cluster's only worker is on this machine and can take that file over,
+// ReadsStagingFile is true from then on, and the worker caches nothing until HandOver.
+//
+// Unstable: for Forebay's own packages, like the next four methods.
+func (w *Writer) UseStagingFile(path string) { w.w.UseStagingFile(path) }
+
+// ReadsStagingFile reports whether to call WriteStaged instead of Write.
+func (w *Writer) ReadsStagingFile() bool { return w.w.ReadsStagingFile() }
+
+// WriteStaged appends the next length bytes of the staging file, which the worker reads later.
+func (w *Writer) WriteStaged(length int64) error { return w.w.WriteStaged(length) }
+
+// CloseStagingFile waits until the worker has read what it was given of the staging file, if it has
+// one. It then reads no more of it, and the version is not cached.
+func (w *Writer) CloseStagingFile() error { return w.w.CloseStagingFile() }
+
+// HandOver offers the staging file to the worker, after Close, if ReadsStagingFile is true.
+// The file must be closed, and have its disk.HandoverName. The caller removes it if it is still
+// there afterwards.
+func (w *Writer) HandOver(ctx context.Context, path string) error { return w.w.HandOver(ctx, path) }
+
+// KeepEmpty ends a write from fuseclient.Client.Create that has no data. The file then reaches the
+// under store as after CreateEmpty. It returns Stale if the write is no longer open.
+//
+// Unstable: for Forebay's own packages.
+func (w *Writer) KeepEmpty(ctx context.Context) error { return w.w.KeepEmpty(ctx) }
+
 // Close waits until the data is stored as the write type requires, and makes the new version
 // visible. If it fails, the version is discarded, unless the outcome is unknown. Further calls
 // return the same result.

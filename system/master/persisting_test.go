@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -173,6 +174,48 @@ func TestPersistNewerVersion(t *testing.T) {
 		}
 		if got, _ := r.stored("f"); got != "newer" {
 			t.Errorf("the store has %q", got)
+		}
+	})
+}
+
+// TestPersistBusyFile checks that a file which changes faster than it can be uploaded still reaches
+// the store, and that its writer is not held up for long if it cannot.
+func TestPersistBusyFile(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 4)
+		id := r.must(opStat("/m/f")).Status.Id
+
+		var uploads, done atomic.Bool
+		defer done.Store(true)
+
+		r.h.Go("worker", func() {
+			for results := []*proto.PersistResult(nil); !done.Load(); r.sleep(time.Second) {
+				commands := r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: results}).Commands
+				results = nil
+				for _, c := range commands {
+					if c.Action == proto.WorkerCommand_PERSIST && uploads.Load() {
+						results = append(results, r.runPersist(c, "data")...)
+					}
+				}
+			}
+		})
+
+		for _, working := range []bool{false, true} {
+			uploads.Store(working)
+			changes := 0
+			for end := r.h.Now().Add(45 * time.Second); r.h.Now().Before(end); changes++ {
+				over := opCreate("/m/f", dfs.WriteAsyncThrough)
+				over.GetCreateFile().Overwrite = true
+				over.GetCreateFile().IfInode = id
+				r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 4, "w1"))
+				r.sleep(100 * time.Millisecond)
+			}
+
+			if _, stored := r.stored("f"); stored != working || changes < 350 {
+				t.Errorf("with uploads %t: the file is stored: %t, after %d changes", working, stored, changes)
+			}
 		}
 	})
 }

@@ -1744,10 +1744,18 @@ type WriteRequest struct {
 	// Instead of data, a chunk of a write to the under store can name bytes that the worker obtains
 	// by itself. With cache, the worker caches them if it has them or transfers them anyway. If it
 	// does not cache them, it caches nothing of the write.
-	Source        *SourceRange `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
-	Data          []byte       `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Source *SourceRange `protobuf:"bytes,6,opt,name=source,proto3" json:"source,omitempty"`
+	// The data replaces bytes that this write to the under store has sent before. The write fails
+	// with UNSUPPORTED_FEATURE if the store cannot do that; see ufs.Writer.Rewrite.
+	Rewrite bool `protobuf:"varint,7,opt,name=rewrite,proto3" json:"rewrite,omitempty"`
+	// With WriteHeader.staging_file, a chunk can have a length instead of data. The worker then reads
+	// it from that file, at the same offset.
+	Length int64 `protobuf:"varint,8,opt,name=length,proto3" json:"length,omitempty"`
+	// The worker closes the staging file, and confirms that by sending the response's headers.
+	CloseStagingFile bool   `protobuf:"varint,9,opt,name=close_staging_file,json=closeStagingFile,proto3" json:"close_staging_file,omitempty"`
+	Data             []byte `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *WriteRequest) Reset() {
@@ -1822,6 +1830,27 @@ func (x *WriteRequest) GetSource() *SourceRange {
 	return nil
 }
 
+func (x *WriteRequest) GetRewrite() bool {
+	if x != nil {
+		return x.Rewrite
+	}
+	return false
+}
+
+func (x *WriteRequest) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *WriteRequest) GetCloseStagingFile() bool {
+	if x != nil {
+		return x.CloseStagingFile
+	}
+	return false
+}
+
 func (x *WriteRequest) GetData() []byte {
 	if x != nil {
 		return x.Data
@@ -1830,11 +1859,15 @@ func (x *WriteRequest) GetData() []byte {
 }
 
 type WriteHeader struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored, because the writer may not know it yet
-	ToUfs         bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // prepare all data for the under store
-	WriteType     WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
-	Properties    []byte                 `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // with to_ufs, the encoded dfs.Properties of the object
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	File      *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`                 // length is ignored, because the writer may not know it yet
+	ToUfs     bool                   `protobuf:"varint,2,opt,name=to_ufs,json=toUfs,proto3" json:"to_ufs,omitempty"` // prepare all data for the under store
+	WriteType WriteType              `protobuf:"varint,3,opt,name=write_type,json=writeType,proto3,enum=forebay.v1.WriteType" json:"write_type,omitempty"`
+	// The path of a FUSE mount's file with the same content, on the worker's machine. The write fails
+	// with UNSUPPORTED_FEATURE unless the worker could move it into its cache. After the commit, a
+	// write without to_ufs and without chunks has it do so, if the file has its disk.HandoverName.
+	StagingFile   string `protobuf:"bytes,4,opt,name=staging_file,json=stagingFile,proto3" json:"staging_file,omitempty"`
+	Properties    []byte `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // with to_ufs, the encoded dfs.Properties of the object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1888,6 +1921,13 @@ func (x *WriteHeader) GetWriteType() WriteType {
 		return x.WriteType
 	}
 	return WriteType_WRITE_TYPE_CACHE_THROUGH
+}
+
+func (x *WriteHeader) GetStagingFile() string {
+	if x != nil {
+		return x.StagingFile
+	}
+	return ""
 }
 
 func (x *WriteHeader) GetProperties() []byte {
@@ -3925,20 +3965,24 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\asegment\x18\x06 \x01(\tR\asegment\x12#\n" +
 	"\rrecord_offset\x18\a \x01(\x03R\frecordOffset\x12#\n" +
 	"\rneighbor_keys\x18\b \x03(\x06R\fneighborKeys\x12)\n" +
-	"\x10neighbor_offsets\x18\t \x03(\aR\x0fneighborOffsets\"\xde\x01\n" +
+	"\x10neighbor_offsets\x18\t \x03(\aR\x0fneighborOffsets\"\xbe\x02\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
 	"\x05cache\x18\x03 \x01(\bR\x05cache\x12\x16\n" +
 	"\x06crc32c\x18\x04 \x01(\rR\x06crc32c\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\bR\x04last\x12/\n" +
-	"\x06source\x18\x06 \x01(\v2\x17.forebay.v1.SourceRangeR\x06source\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xa3\x01\n" +
+	"\x06source\x18\x06 \x01(\v2\x17.forebay.v1.SourceRangeR\x06source\x12\x18\n" +
+	"\arewrite\x18\a \x01(\bR\arewrite\x12\x16\n" +
+	"\x06length\x18\b \x01(\x03R\x06length\x12,\n" +
+	"\x12close_staging_file\x18\t \x01(\bR\x10closeStagingFile\x12\x12\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\xc6\x01\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
 	"\n" +
-	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12\x1e\n" +
+	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12!\n" +
+	"\fstaging_file\x18\x04 \x01(\tR\vstagingFile\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x14 \x01(\fR\n" +
 	"properties\"f\n" +

@@ -4630,7 +4630,10 @@ type CreateFile struct {
 	NoTakeover bool   `protobuf:"varint,17,opt,name=no_takeover,json=noTakeover,proto3" json:"no_takeover,omitempty"` // fail with INCOMPLETE if another write is open, instead of revoking it
 	// Show nothing until CompleteFile, which checks path and the conditions again, and may return
 	// another inode and version. Any number of such writes can be open for a path.
-	Atomic          bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	Atomic bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
+	// Show the new file as empty while its content is being written. It stays so, in the namespace
+	// only, if the write is abandoned. Another write takes over even with no_takeover.
+	Readable        bool `protobuf:"varint,20,opt,name=readable,proto3" json:"readable,omitempty"`
 	ImplicitParents bool `protobuf:"varint,19,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // the parents that recursive creates may be pruned; see Remove.prune
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -4774,6 +4777,13 @@ func (x *CreateFile) GetNoTakeover() bool {
 func (x *CreateFile) GetAtomic() bool {
 	if x != nil {
 		return x.Atomic
+	}
+	return false
+}
+
+func (x *CreateFile) GetReadable() bool {
+	if x != nil {
+		return x.Readable
 	}
 	return false
 }
@@ -4937,6 +4947,7 @@ type AbandonFile struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	KeepEmpty     bool                   `protobuf:"varint,3,opt,name=keep_empty,json=keepEmpty,proto3" json:"keep_empty,omitempty"` // after CreateFile.readable: the file is meant to be empty, so persist it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4983,6 +4994,13 @@ func (x *AbandonFile) GetVersion() uint64 {
 		return x.Version
 	}
 	return 0
+}
+
+func (x *AbandonFile) GetKeepEmpty() bool {
+	if x != nil {
+		return x.KeepEmpty
+	}
+	return false
 }
 
 type MakeDirectory struct {
@@ -6852,7 +6870,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
-	"\tKeepAlive\"\xb0\x04\n" +
+	"\tKeepAlive\"\xcc\x04\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -6874,7 +6892,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"if_version\x18\x10 \x01(\x04R\tifVersion\x12\x1f\n" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
 	"noTakeover\x12\x16\n" +
-	"\x06atomic\x18\x12 \x01(\bR\x06atomic\x12)\n" +
+	"\x06atomic\x18\x12 \x01(\bR\x06atomic\x12\x1a\n" +
+	"\breadable\x18\x14 \x01(\bR\breadable\x12)\n" +
 	"\x10implicit_parents\x18\x13 \x01(\bR\x0fimplicitParents\"\xc1\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
@@ -6895,10 +6914,12 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vXattrsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\v\n" +
-	"\t_mod_time\"=\n" +
+	"\t_mod_time\"\\\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\x9f\x01\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
+	"\n" +
+	"keep_empty\x18\x03 \x01(\bR\tkeepEmpty\"\x9f\x01\n" +
 	"\rMakeDirectory\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x1c\n" +

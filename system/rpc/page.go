@@ -121,6 +121,9 @@ type WritePage struct {
 	Buffer *PageBuffer
 }
 
+// StagingFileClosed is the response header that answers WriteRequest.close_staging_file.
+const StagingFileClosed = "forebay-staging-file-closed"
+
 // NewReadPage returns an empty page to receive into.
 func NewReadPage() *ReadPage { return &ReadPage{ReadResponse: &pb.ReadResponse{}} }
 

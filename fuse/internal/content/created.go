@@ -1,49 +1,88 @@
 package content
 
 import (
+	"context"
+
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// isPlaceholder reports whether s is the empty version with which a file was created, and is still
-// queued for the under store. The leader uploads such a version in the background, unless a flush
-// replaces it first.
-func isPlaceholder(s *dfs.FileStatus) bool {
-	return s.Version == 1 && s.Length == 0 && s.Persist == dfs.ToBePersisted
+// The creation of a file opens its first write. Until that ends, other clients see an empty file,
+// and the under store sees nothing. A close does not end it, because a shell closes a descriptor of
+// each file that it redirects to before anything is written.
+
+// isUnwritten reports whether s is a new file that has neither content nor an object yet.
+func isUnwritten(s *dfs.FileStatus) bool {
+	return s.Version == 1 && s.Length == 0 && s.Persist != dfs.Persisted
 }
 
-// CreatedEmpty records that an open with O_TRUNC or O_EXCL has created the file, as version s. Its
-// writes are then not merged into bytes that another client has written.
-func (h *Handle) CreatedEmpty(s *dfs.FileStatus) {
+// Created gives the file the write w, with which the open of h has created it as s. If that open
+// had O_TRUNC or O_EXCL, the file's writes are not merged into bytes of another client.
+func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, exclusive bool) {
+	f := h.file
+	f.lock()
+	defer f.unlock()
+
+	o := f.open
+	o.created = s.File()
+	if exclusive {
+		o.emptied = s.File()
+	}
+
+	if w == nil { // A daemon that has crashed has created the file.
+		return
+	}
+
+	// Without staging space, the first write reports that. Another open may have come first.
+	if d, err := f.stage(0); err == nil && !d.dirty && f.BaseStatus().File() == s.File() {
+		d.flusher.Created(w)
+	} else {
+		f.env.Host.Go("fuse abort", w.Abort)
+	}
+}
+
+// keepIfEmpty sends a file that this mount has created, and never written, on its way to the under
+// store. h is the last handle that could have written it, and changing is held.
+func (f *File) keepIfEmpty(h *Handle) {
+	o := f.open
+	if f.isDirty() || o.created != f.BaseStatus().File() || h.failed.Load() {
+		return
+	}
+
+	o.created = dfs.FileVersion{}
+	if o.draft != nil && o.draft.flusher.KeepEmpty(context.Background()) {
+		return
+	}
+	if err := h.markUnwrittenDirty(); err != nil {
+		f.env.Log.Warn("cannot upload an empty file", "file", f.name(), "error", err)
+	}
+}
+
+// Sync is like Flush, but also uploads a file that was created and never written.
+func (h *Handle) Sync() error {
 	h.file.lock()
-	defer h.file.unlock()
-	h.file.open.emptied = s.File()
-}
+	err := h.markUnwrittenDirty()
+	h.file.unlock()
 
-// FlushEmpty is like Flush, but also uploads a file that was created and never written.
-func (h *Handle) FlushEmpty() error {
-	if err := h.markPlaceholderDirty(); err != nil {
+	if err != nil {
 		return err
 	}
 	return h.Flush()
 }
 
-// markPlaceholderDirty makes the next flush upload the file, if it is a placeholder. It records no
-// change, so that flush cannot undo another client's write.
-func (h *Handle) markPlaceholderDirty() error {
+// markUnwrittenDirty makes the next flush upload the file, if it has never been written. It records
+// no change, so that flush cannot undo another client's write. changing is held.
+func (h *Handle) markUnwrittenDirty() error {
 	f := h.file
-	f.lock()
-	defer f.unlock()
-
 	own := f.BaseStatus()
-	if f.open == nil || f.isDirty() || !isPlaceholder(own) {
+	if f.open == nil || f.isDirty() || !isUnwritten(own) {
 		return nil
 	}
 
 	ctx, cancel := f.env.quickly()
 	defer cancel()
-	if s, err := f.open.base.Current(ctx); err == nil && !isPlaceholder(s) {
-		return nil // The leader has uploaded it since it was opened.
+	if s, err := f.open.base.Current(ctx); dfs.IsKind(err, dfs.Stale) || (err == nil && !isUnwritten(s)) {
+		return nil // It has been removed, written or uploaded since it was opened.
 	}
 
 	d, err := f.stage(0)
@@ -57,13 +96,12 @@ func (h *Handle) markPlaceholderDirty() error {
 	return nil
 }
 
-// removePlaceholder removes a file that this mount has created, and whose content it has failed to
-// upload. The leader would otherwise upload an empty object, which looks like a result. It never
-// changes the under store, and spares a file that has been locked, which others may be waiting for.
-// The file is dirty, and changing is held.
-func (f *File) removePlaceholder() {
+// removeIfUnwritten removes a file that this mount has created, and whose content it has failed to
+// upload, because an empty file looks like a result. It never changes the under store, and spares a
+// file that has been locked, which others may be waiting for. changing is held.
+func (f *File) removeIfUnwritten() {
 	o := f.open
-	if o.draft.copy.Length() == 0 || f.BaseStatus().File() != o.emptied || f.locks.used.Load() {
+	if f.BaseStatus().File() != o.emptied || f.locks.used.Load() {
 		return
 	}
 
@@ -71,7 +109,7 @@ func (f *File) removePlaceholder() {
 	defer cancel()
 
 	s, err := o.base.Current(ctx)
-	if err != nil || !isPlaceholder(s) {
+	if err != nil || !isUnwritten(s) {
 		return
 	}
 

@@ -33,6 +33,7 @@ type draft struct {
 	modTime   time.Time
 	tail      tailState
 	dirty     bool   // there are unflushed changes
+	streamed  bool   // some of them have been uploaded
 	safety    safety // whether they may be flushed
 	uploading uint64 // the version of an upload whose outcome is not known yet, or 0
 
@@ -42,6 +43,7 @@ type draft struct {
 	flushAt    time.Time     // when the changes are due for a background flush
 	refusal    error         // why the last flush has failed, if more writes would be in vain
 	flusher    flush.Flusher
+	uncached   *client.Writer // see flush.Published; nil once the copy has changed again
 }
 
 func (f *File) newDraft(copy *staging.Copy, modTime time.Time) *draft {
@@ -151,7 +153,7 @@ func (h *Handle) markModified(d *draft) {
 		}
 	}
 
-	h.wrote = true
+	h.wrote, d.uncached = true, nil
 	d.changes.Written, d.changes.ModTimeSet = now, false
 	f.update(func() {
 		d.dirty, d.modTime = true, now
@@ -257,6 +259,7 @@ func (f *File) setAside() {
 
 	name := f.name()
 	saved := name
+	o.created = dfs.FileVersion{} // The file is not meant to be empty.
 	if _, gaps := d.copy.Layout(); gaps.HasRemote() {
 		saved = "partial-" + name
 		f.env.Log.Error("the preserved copy of a file has zeros in the ranges that were not changed", "file", name,

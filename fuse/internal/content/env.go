@@ -104,8 +104,14 @@ func (e *Env) every(ctx context.Context, interval time.Duration, name string, fn
 
 // Close releases the backing files and the staging directory after the connection has ended.
 func (e *Env) Close() {
+	ctx, cancel := e.quickly()
+	defer cancel()
+
 	for _, f := range e.ActiveFiles() {
 		f.lock()
+		if f.open != nil && f.open.draft != nil && !f.isDirty() { // The kernel may have dropped its RELEASE.
+			f.open.draft.flusher.KeepEmpty(ctx)
+		}
 		f.releaseBacking()
 		f.unlock()
 	}

@@ -38,7 +38,7 @@ type File struct {
 	// Both mutexes guard these fields, and the version in status while the file is open.
 	open    *openFile // nil without handles
 	backing *backing  // nil without passthrough
-	// withdrawn is set while and after removePlaceholder removes the file. Opens then return Stale.
+	// withdrawn is set while and after removeIfUnwritten removes the file. Opens then return Stale.
 	withdrawn bool
 
 	locks lockState
@@ -54,7 +54,8 @@ type openFile struct {
 	lastPart appendPart      // guarded by mu
 
 	// File.changing guards these fields.
-	emptied    dfs.FileVersion // the empty version created by O_CREAT with O_TRUNC or O_EXCL
+	created    dfs.FileVersion // what this mount has created the file as, until that is dealt with
+	emptied    dfs.FileVersion // the same, if it did so with O_TRUNC or O_EXCL
 	lastAppend appendResult
 	// flushedLength is the length after the last flush.
 	flushedLength int64
@@ -284,16 +285,20 @@ func (f *File) release(h *Handle) {
 	defer f.unlock()
 
 	if !f.hasHandle(func(other *Handle) bool { return other != h && other.writable }) {
+		f.keepIfEmpty(h)
 		if err := f.flush(); err != nil {
 			f.env.Log.Warn("cannot flush a closed file", "file", f.name(), "error", err)
 		}
+		f.handOver()
 	}
 
 	if f.removeHandle(h) {
 		return
 	}
+	if h.failed.Load() || (f.isDirty() && f.open.draft.copy.Length() > 0) {
+		f.removeIfUnwritten()
+	}
 	if f.isDirty() {
-		f.removePlaceholder()
 		f.setAside()
 	}
 

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/flush"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/merge"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -19,6 +21,9 @@ import (
 const (
 	backgroundFlushDelay   = 20 * time.Second
 	backgroundFlushSpacing = 10
+	// streamPause replaces that delay for a large file that is written from start to end, which
+	// should appear whole.
+	streamPause = 5 * time.Minute
 )
 
 // Flush uploads unflushed changes as the file's next version. Writers of the file block meanwhile,
@@ -41,7 +46,8 @@ func (f *File) flush() error {
 	}
 
 	published, err := f.open.draft.flusher.Flush(context.Background(), flushedFile{f})
-	if d := f.open.draft; d != nil && (dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.Stale)) {
+	if d := f.open.draft; d != nil && err != nil &&
+		(dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.Stale) || d.copy.Dropped() > 0) {
 		d.refusal = err
 	}
 	if err != nil {
@@ -58,7 +64,86 @@ func (f *File) flush() error {
 	next.Version, next.Completed = published.Version, true
 	next.Xattr = withXattrs(s.Xattr, published.Lineage.Xattrs(next.File()))
 	f.markFlushed(&next, published.Lineage)
+	f.open.draft.uncached = published.Uncached
 	return nil
+}
+
+// flushIfDropped flushes the file if its copy has dropped the bytes at offset, so that they can be
+// read from the new base. changing is held.
+func (f *File) flushIfDropped(offset int64) error {
+	if !f.isDirty() || offset >= f.open.draft.copy.Dropped() {
+		return nil
+	}
+	return f.flush()
+}
+
+// handOver gives the copy of a flushed file to the worker that is to cache it, if there is one.
+// changing is held.
+func (f *File) handOver() {
+	d := f.open.draft
+	if d == nil || d.uncached == nil {
+		return
+	}
+
+	w := d.uncached
+	old, err := f.emptyCopy()
+	if err != nil {
+		return
+	}
+
+	old.HandOver(w.Status().File(), func(path string) {
+		if err := w.HandOver(context.Background(), path); err != nil {
+			f.env.Log.Info("a file that was written is not cached until it is read", "file", w.Status().Path, "reason", err)
+		}
+	})
+}
+
+// emptyCopy replaces the copy of a flushed file by one that stores nothing. The caller must release
+// the old one. changing is held.
+func (f *File) emptyCopy() (old *staging.Copy, err error) {
+	d := f.open.draft
+	empty, err := f.env.Staging.NewCopy(d.copy.Length())
+	if err != nil {
+		return nil, err
+	}
+
+	old, d.uncached = d.copy, nil
+	f.update(func() { d.copy = empty })
+	f.save()
+	return old, nil
+}
+
+// FinishUploads flushes the files at or below path whose uploads have begun, before path is
+// renamed. The under store can then copy their objects, which saves sending them again.
+func (e *Env) FinishUploads(path dfs.Path) error {
+	for _, f := range e.streamingFiles() {
+		if at, err := e.Inodes.Path(f.kernelNode()); err != nil || !path.Contains(at) {
+			continue
+		}
+		if err := f.finishUpload(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// streamingFiles returns the files that have streamed since their last flush.
+func (e *Env) streamingFiles() []*File {
+	return slices.DeleteFunc(e.ActiveFiles(), func(f *File) bool {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		return !f.isDirty() || !f.open.draft.streamed
+	})
+}
+
+func (f *File) finishUpload() error {
+	f.lock()
+	defer f.unlock()
+
+	if !f.isDirty() || !(f.open.draft.flusher.IsBoundToPath() || f.open.draft.copy.Dropped() > 0) {
+		return nil
+	}
+	return f.flush()
 }
 
 // markFlushed makes the draft clean. s is the version that it has become, without its length and
@@ -74,7 +159,9 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 	o.flushedLength = d.copy.Length()
 
 	f.update(func() {
-		d.dirty, d.tail = false, noTail
+		d.dirty = false
+		d.streamed = false
+		d.tail = noTail
 		d.safety = safe
 		d.uploading = 0
 		if s == nil {
@@ -86,6 +173,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 		s.ModTime = d.modTime
 		f.status, f.unlocated = s, true
 		o.base = f.openBaseLocked(o.locator, lineage)
+		d.copy.Uploaded()
 		f.node.Set(inode.Read, true)
 	})
 
@@ -180,6 +268,7 @@ func (f *File) FlushIfDue(now time.Time) {
 	}
 
 	due := f.isDirty() && f.open.draft.safety == safe && f.open.draft.copy.Length() > 0 &&
+		f.open.draft.copy.Dropped() == 0 &&
 		now.After(f.open.draft.flushAt) && f.openPart().handle == nil
 	if !due {
 		f.changing.Unlock()

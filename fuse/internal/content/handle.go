@@ -113,6 +113,21 @@ func (h *Handle) Flush() error {
 	return h.file.Flush()
 }
 
+// Close is Flush for close(2), after which more changes are unlikely.
+func (h *Handle) Close() error {
+	if err := h.Flush(); err != nil || !h.writable {
+		return err
+	}
+
+	f := h.file
+	f.lock()
+	defer f.unlock()
+	if f.open != nil {
+		f.handOver()
+	}
+	return nil
+}
+
 // Interrupt records that the application has stopped waiting for a flush.
 func (h *Handle) Interrupt() { h.interrupted.Store(true) }
 

@@ -72,8 +72,8 @@ func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
 	return n, base, err
 }
 
-// replaceBase is called when the version that base reads is gone. It reports whether the file has
-// another base now, because of a flush or because it could catch up.
+// replaceBase is called when the version that base reads is gone, or lacks dropped bytes. It
+// reports whether the file has another base now, because of a flush or because it could catch up.
 func (f *File) replaceBase(base *version.Reader) bool {
 	f.lock()
 	defer f.unlock()
@@ -82,7 +82,7 @@ func (f *File) replaceBase(base *version.Reader) bool {
 		return false
 	}
 
-	if f.open.base == base {
+	if f.flushIfDropped(0) == nil && f.open.base == base {
 		if s, err := f.open.locator.Stat(context.Background()); err == nil {
 			_ = f.catchUp(s)
 		}

@@ -25,6 +25,7 @@ type record struct {
 
 	unlocated, locked, stale bool
 	shrunk, pagesOutdated    bool
+	created, emptied         bool // whether those fields of openFile have the version in status
 
 	draft   *draftRecord
 	backing *backingRecord
@@ -44,7 +45,7 @@ func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.lastAppend.request)
 	recovery.Int(c, &r.lastAppend.bytes)
 	recovery.Int(c, &r.staleLength)
-	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.shrunk, &r.pagesOutdated)
+	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.shrunk, &r.pagesOutdated, &r.created, &r.emptied)
 
 	if recovery.Optional(c, &r.draft) {
 		d := r.draft
@@ -104,6 +105,7 @@ func (f *File) saveRecord() {
 	if o := f.open; o != nil {
 		r.lineage = o.base.Lineage
 		r.lastAppend = o.lastAppend
+		r.created, r.emptied = o.created == f.status.File(), o.emptied == f.status.File()
 		if d := o.draft; d != nil {
 			r.draft = &draftRecord{copy: d.copy.Record(), modTime: d.modTime, safety: d.safety}
 			if d.dirty {
@@ -194,6 +196,13 @@ func (r *restorer) restoreFile(slot recovery.Slot, c *recovery.Codec) {
 func (r *restorer) restoreOpenFile(f *File, rec *record) {
 	env := r.env
 	o := &openFile{locator: locate.New(env.Client, env.Inodes, f.node), lastAppend: rec.lastAppend}
+	if rec.created {
+		o.created = f.status.File()
+	}
+	if rec.emptied {
+		o.emptied = f.status.File()
+	}
+
 	f.unlocated = rec.unlocated
 	o.base = f.openBaseLocked(o.locator, rec.lineage)
 
@@ -214,7 +223,9 @@ func (r *restorer) restoreOpenFile(f *File, rec *record) {
 
 	if copy == nil { // It is missing, or was set aside just before the crash.
 		r.dataLost[f] = err != nil || dirty
-		f.pages.stale = f.pages.stale || r.dataLost[f]
+		if r.dataLost[f] {
+			f.pages.stale, o.created = true, dfs.FileVersion{}
+		}
 		return
 	}
 

@@ -3,6 +3,7 @@ package content
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"math"
 	"slices"
 	"syscall"
@@ -46,6 +47,10 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 	pagesDropped := f.watchPages()
 	f.lockForWrite()
 	defer f.unlock()
+
+	if err := f.flushIfDropped(offset); err != nil {
+		return err
+	}
 
 	switch {
 	case in.WriteFlags&fuse.WRITE_CACHE != 0:
@@ -226,8 +231,9 @@ func (h *Handle) writeCopy(d *draft, p []byte, offset int64, record func()) erro
 		return err
 	}
 
-	d.flusher.AboutToChange(offset)
-	if _, err := f.open.content().WriteAt(p, offset); err != nil {
+	_, err := f.open.content().WriteAt(p, offset)
+	d.flusher.Changed(offset, end)
+	if err != nil {
 		return err
 	}
 
@@ -243,12 +249,20 @@ func (h *Handle) writeCopy(d *draft, p []byte, offset int64, record func()) erro
 		// A background flush would publish part of the file, and the stream would have to copy
 		// that.
 		d.flushAt = f.env.Host.Now().Add(backgroundFlushDelay)
+		if !d.changes.HasTail() {
+			d.flushAt = f.env.Host.Now().Add(streamPause)
+		}
+		f.update(func() { d.streamed = true })
+
+		if d.copy.Dropped() > 0 || f.env.Staging.IsTight() {
+			_, err = f.dropUploaded()
+		}
 	}
-	return nil
+	return err
 }
 
-// spillingIfFull calls write. If the staging space is full, it makes room with spill and calls
-// write again. changing is held.
+// spillingIfFull calls write. If the staging space is full, it makes room and calls write again.
+// changing is held.
 func (f *File) spillingIfFull(write func() error) error {
 	err := write()
 	if !dfs.IsKind(err, dfs.NoSpace) || f.open.draft == nil {
@@ -260,15 +274,18 @@ func (f *File) spillingIfFull(write func() error) error {
 	return write()
 }
 
-// spill frees the file's staging space, so that a file can be larger than that space. It flushes
-// the file, and replaces the copy by one that stores nothing. It reports whether it did. changing
-// is held.
+// spill frees the file's staging space, so that a file can be larger than that space. It reports
+// whether it did. Unless it can drop what is being uploaded, it flushes the file, and replaces the
+// copy by one that stores nothing. changing is held.
 func (f *File) spill() (bool, error) {
 	// A flush for each few bytes would be too slow, so fail if other files occupy most of the
-	// space.
-	const minShare = 16
-	o := f.open
-	if o.draft.copy.StoredBytes() <= f.env.Staging.Limit/minShare {
+	// space, or of a full disk.
+	const minShare, minDiskBytes = 16, 256 << 20
+	o, dir := f.open, f.env.Staging
+	if dropped, err := f.dropUploaded(); dropped || err != nil {
+		return dropped, err
+	}
+	if o.draft.copy.StoredBytes() <= min(dir.Limit, max(dir.Limit-dir.Free(), minDiskBytes))/minShare {
 		return false, nil
 	}
 
@@ -279,17 +296,26 @@ func (f *File) spill() (bool, error) {
 		return false, nil
 	}
 
-	d := o.draft
-	empty, err := f.env.Staging.NewCopy(d.copy.Length())
-	if err != nil {
+	old, err := f.emptyCopy()
+	old.Release()
+	return err == nil, err
+}
+
+// dropUploaded frees the staging space of a file that is written from start to end, as far as its
+// upload has come. It reports whether that has freed any. changing is held.
+func (f *File) dropUploaded() (bool, error) {
+	d := f.open.draft
+	if _, removed := f.open.locator.Place(); removed || !d.dirty || f.backing != nil || f.locks.used.Load() {
+		return false, nil
+	}
+
+	end, err := d.flusher.Drain(context.Background(), f.pending())
+	if end <= d.copy.Dropped() || err != nil {
 		return false, err
 	}
 
-	old := d.copy
-	f.update(func() { d.copy = empty })
-	f.save()
-	old.Release()
-	return true, nil
+	f.update(func() { d.streamed = true })
+	return d.copy.Drop(end, f.save) == nil, nil
 }
 
 // Allocate implements fallocate(2) for the range [start, end). With zero set, the range becomes a
@@ -302,6 +328,12 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 	f := h.file
 	f.lockForWrite()
 	defer f.unlock()
+
+	if zero && f.isDirty() && f.open.draft.copy.Dropped() > 0 { // The upload could not start again.
+		if err := f.flush(); err != nil {
+			return err
+		}
+	}
 
 	d, err := f.prepareChange(wholeFile)
 	if err != nil {
@@ -325,7 +357,7 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 
 	end = min(end, length)
 	if zero && start < end {
-		d.flusher.AboutToChange(start)
+		d.flusher.AboutToTruncate(start)
 		if err := content.Zero(start, end); err != nil {
 			return err
 		}
@@ -399,6 +431,12 @@ func (h *Handle) TruncateAfter(length int64, current *dfs.FileStatus) error {
 		}
 	}
 
+	if length > 0 && f.isDirty() && f.open.draft.copy.Dropped() > 0 && length < f.open.draft.copy.Length() {
+		if err := f.flush(); err != nil { // The upload could not start again.
+			return err
+		}
+	}
+
 	d, err := f.prepareChange(length)
 	if err != nil {
 		return err
@@ -409,7 +447,7 @@ func (h *Handle) TruncateAfter(length int64, current *dfs.FileStatus) error {
 
 	h.EndAnyAppend()
 	before := d.copy.Length()
-	d.flusher.AboutToChange(length)
+	d.flusher.AboutToTruncate(length)
 	if err := f.open.content().Truncate(length); err != nil {
 		return err
 	}

@@ -62,6 +62,9 @@ type Pending struct {
 type Published struct {
 	Version uint64
 	Lineage version.Lineage
+	// Uncached is not nil if the version is cached only once this write has been given the staging
+	// file; see client.Writer.HandOver.
+	Uncached *client.Writer
 }
 
 // Flusher flushes one file. It is not safe for concurrent use.
@@ -70,15 +73,37 @@ type Flusher struct {
 	Client  *client.Client
 	Locator *locate.File
 
-	stream *stream  // the upload that runs while the file is being written, or nil
-	run    writeRun // the latest sequential writes
+	opened   *upload // the write that the file's creation has opened, until it is used
+	stream   *stream // the upload that runs while the file is being written, or nil
+	progress progress
+}
+
+// Created gives the Flusher the write with which the file has just been created.
+func (fl *Flusher) Created(w *client.Writer) { fl.opened = &upload{Writer: w, path: w.Status().Path} }
+
+func (fl *Flusher) takeOpened() (u *upload) {
+	u, fl.opened = fl.opened, nil
+	return u
+}
+
+// KeepEmpty has a new file that was never written persisted in the background. It reports whether
+// it could, which it cannot if the write from Created has ended.
+func (fl *Flusher) KeepEmpty(ctx context.Context) bool {
+	u := fl.takeOpened()
+	return u != nil && u.KeepEmpty(ctx) == nil
 }
 
 // Flush publishes the changes of file. It returns nil and no error if this mount has removed the
-// file, and Stale if another client has, or if the changes conflict with another client's.
+// file, and Stale if another client has, or if the changes conflict with another client's. It
+// returns DataLost if the upload has failed and the copy has dropped bytes.
 func (fl *Flusher) Flush(ctx context.Context, file File) (*Published, error) {
-	streamed, release := fl.takeStream(ctx, file.Pending())
+	streamed, release, err := fl.takeStream(ctx, file.Pending())
 	defer release()
+
+	opened := fl.takeOpened()
+	if opened != nil {
+		defer opened.Abort() // It does nothing after a successful flush.
+	}
 
 	if err := file.CheckFlushable(); err != nil {
 		return nil, err
@@ -86,11 +111,22 @@ func (fl *Flusher) Flush(ctx context.Context, file File) (*Published, error) {
 
 	f := &flush{Flusher: fl, file: file, wait: takeoverDelay}
 	if streamed != nil {
-		if published, err := f.finish(ctx, streamed); err == nil || f.refused {
+		var published *Published
+		published, err = f.finish(ctx, streamed)
+		if err == nil || f.refused {
 			return published, err
 		}
 	}
-	return f.retry(ctx)
+
+	place, removed := fl.Locator.Place()
+	if file.Pending().Copy.Dropped() > 0 && !removed {
+		return nil, errLost(place.Path, err)
+	}
+	if opened != nil && opened.path != place.Path {
+		opened.Abort()
+		opened = nil
+	}
+	return f.retry(ctx, opened)
 }
 
 // flush holds the state that one call of Flush keeps across its retries.
@@ -107,7 +143,9 @@ type flush struct {
 	transferAll bool // see upload.transferAll
 }
 
-func (f *flush) retry(ctx context.Context) (*Published, error) {
+// retry uploads the whole file until that succeeds or cannot. It begins with opened, unless that is
+// nil.
+func (f *flush) retry(ctx context.Context, opened *upload) (*Published, error) {
 	if f.file.Pending().Changes.Attempt.Version != 0 {
 		// An earlier upload ended with an unknown outcome. Any unfinished write of the file is
 		// probably that upload, so preempt it without waiting.
@@ -115,9 +153,13 @@ func (f *flush) retry(ctx context.Context) (*Published, error) {
 	}
 
 	for round := 1; ; round++ {
-		u, err := f.begin(ctx)
-		if u == nil {
-			return nil, err
+		u := opened
+		if u == nil || round > 1 {
+			var err error
+			u, err = f.begin(ctx)
+			if u == nil {
+				return nil, err
+			}
 		}
 
 		start := f.Host.Now()
@@ -136,6 +178,8 @@ func (f *flush) retry(ctx context.Context) (*Published, error) {
 			f.file.Pending().Changes.Rewritten = true
 		case u.copied && (kind == dfs.UnderStore || kind == dfs.PermissionDenied || kind == dfs.UnsupportedFeature):
 			f.transferAll = true // The under store could not copy the unchanged ranges.
+		case u == opened && kind == dfs.PermissionDenied:
+			// That write is the creator's, who may have lost the permission since the open.
 		case (kind == dfs.Conflict || kind == dfs.DataLost) && round <= 2:
 			// A rename or a worker's failure got in the way.
 		case kind != dfs.Stale && kind != dfs.NotFound:
@@ -227,6 +271,9 @@ func (f *flush) finish(ctx context.Context, u *upload) (*Published, error) {
 
 	err := u.send(ctx, layoutOf(p), p.Copy.Length())
 	if err == nil {
+		err = u.rewrite(layoutOf(p), u.patched)
+	}
+	if err == nil {
 		err = f.file.CheckFlushable() // A lock may have been lost during the upload.
 		f.refused = err != nil
 	}
@@ -234,8 +281,10 @@ func (f *flush) finish(ctx context.Context, u *upload) (*Published, error) {
 	aborted := err != nil
 	err = u.CloseWithError(err)
 	switch kind := dfs.KindOf(err); {
+	case err == nil && u.ReadsStagingFile():
+		return &Published{Version: u.Status().Version, Lineage: lineage, Uncached: u.Writer}, nil
 	case err == nil:
-		return &Published{u.Status().Version, lineage}, nil
+		return &Published{Version: u.Status().Version, Lineage: lineage}, nil
 	case aborted || kind == dfs.Stale || kind == dfs.AlreadyExists || kind == dfs.DataLost:
 		f.file.SetAttempt(earlier)
 	}

@@ -22,7 +22,9 @@ type upload struct {
 	// transferAll makes all data pass through the mount, for an under store that has failed to copy
 	// some by itself.
 	transferAll bool
-	copied      bool // the under store was asked to copy data
+	copied      bool    // the under store was asked to copy data
+	rewritten   bool    // some bytes were sent again
+	patched     []int64 // see stream.patched
 }
 
 // layout says where the bytes of a file's next version come from.
@@ -42,6 +44,11 @@ func layoutOf(p Pending) layout {
 func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 	gaps, unchanged := l.gaps.Within(u.Length(), end), l.unchanged.Within(u.Length(), end)
 
+	large := max(end, l.copy.Length()) >= streamStepBytes
+	if u.Length() == 0 && end > 0 && large && len(gaps) == 0 && !l.gaps.HasRemote() && len(l.unchanged) == 0 {
+		u.UseStagingFile(l.copy.Path())
+	}
+
 	var base *dfs.FileStatus
 	if !u.transferAll && (gaps.HasRemote() || len(unchanged) > 0) {
 		base, err = l.base.Current(ctx)
@@ -55,7 +62,7 @@ func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 	}
 
 	for _, g := range gaps {
-		if err := u.transfer(l.copy, g.Start); err != nil {
+		if err := u.sendCopy(l.copy, g.Start); err != nil {
 			return err
 		}
 
@@ -73,7 +80,27 @@ func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 			return err
 		}
 	}
-	return u.transfer(l.copy, end)
+	return u.sendCopy(l.copy, end)
+}
+
+// rewrite sends the units of rewriteBytes at the given offsets again.
+func (u *upload) rewrite(l layout, units []int64) error {
+	content := staging.Content{Copy: l.copy, Base: l.base}
+	for _, start := range units {
+		u.rewritten = true
+		if err := u.Rewrite(content, start, min(start+rewriteBytes, u.Length())); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// sendCopy continues the upload up to the offset end, with the bytes that c stores.
+func (u *upload) sendCopy(c *staging.Copy, end int64) error {
+	if u.ReadsStagingFile() {
+		return u.WriteStaged(end - u.Length())
+	}
+	return u.transfer(c, end)
 }
 
 // transfer continues the upload up to the offset end, with the bytes that r has at those offsets.

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/interrupt"
 	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -27,7 +28,17 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	}
 
 	generation := fs.Inodes.Generation()
-	s, err := fs.createEmpty(&in.InHeader, path, in.Mode)
+	c := fs.Callers.Client(in.Caller)
+	s, w, err := fuseclient.For(c).Create(context.Background(), path, in.Mode&0o7777)
+	if err != nil {
+		s, err = alreadyCreated(c, &in.InHeader, path, err, isEmptyFile(in.Mode))
+	}
+	defer func() {
+		if w != nil { // The open has failed, but the file exists.
+			_ = w.KeepEmpty(context.Background())
+		}
+	}()
+
 	created, flags := err == nil, in.Flags
 	if created {
 		flags &^= syscall.O_TRUNC
@@ -39,7 +50,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		// that the caller may open. Otherwise return ESTALE, which makes the kernel start over with
 		// a lookup.
 		generation = fs.Inodes.Generation()
-		s, err = fs.Callers.Client(in.Caller).Stat(context.Background(), string(path))
+		s, err = c.Stat(context.Background(), string(path))
 		if dfs.IsKind(err, dfs.NotFound) ||
 			(err == nil && (metadata.FileType(s) != syscall.S_IFREG || !fs.Callers.MayOpen(in.Caller, s, flags))) {
 			return fuse.Status(syscall.ESTALE)
@@ -62,8 +73,9 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		fs.Forget(n.ID, 1) // the kernel does not count a lookup for an error reply
 		return fs.Errno(err)
 	}
-	if created && in.Flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
-		h.CreatedEmpty(s)
+	if created {
+		h.Created(s, w, in.Flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0)
+		w = nil
 	}
 
 	fs.FillAttr(n, fs.Files.Of(n).LastStatus(), &out.Attr)
@@ -165,11 +177,10 @@ func (fs *FS) Flush(interrupted <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	defer h.UnlockOwner(in.LockOwner)
 
 	h.EndAppendOf(in.Pid)
-	return fs.Errno(interrupt.Flush(h, h.Flush, in.Pid, interrupted))
+	return fs.Errno(interrupt.Flush(h, h.Close, in.Pid, interrupted))
 }
 
-// Fsync is like Flush, but also uploads a new file that is still empty. Flush does not, because a
-// shell closes a descriptor of each file that it redirects to before anything is written.
+// Fsync is like Flush, but also uploads a new file that is still empty.
 func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	h := fs.Handle(in.Fh)
 	if h == nil {
@@ -181,7 +192,7 @@ func (fs *FS) Fsync(interrupted <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if s := fs.Files.Of(h.Node()).LastStatus(); s.Length == 0 && !fs.readOnly && s.Snapshot == nil {
 		// sync(1) opens files read-only, so the caller's permission counts too.
 		if h.Writable() || fs.Callers.MayOpen(in.Caller, s, syscall.O_WRONLY) {
-			flush = h.FlushEmpty
+			flush = h.Sync
 		}
 	}
 	return fs.Errno(interrupt.Flush(h, flush, in.Pid, interrupted))

@@ -43,9 +43,14 @@ func (fs *FS) createEmpty(header *fuse.InHeader, path dfs.Path, mode uint32) (*d
 	if err == nil {
 		return s, nil
 	}
-	return alreadyCreated(c, header, path, err, func(s *dfs.FileStatus) bool {
+	return alreadyCreated(c, header, path, err, isEmptyFile(mode))
+}
+
+// isEmptyFile returns a test for a file that has just been created with the given mode.
+func isEmptyFile(mode uint32) func(*dfs.FileStatus) bool {
+	return func(s *dfs.FileStatus) bool {
 		return metadata.FileType(s) == syscall.S_IFREG && s.Completed && s.Length == 0 && s.Mode&0o777 == mode&0o777
-	})
+	}
 }
 
 // replyCreated fills in the reply to a request that creates a directory entry, or converts err if
@@ -235,6 +240,9 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 
 	if from == to || alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
 		return fuse.OK
+	}
+	if err := fs.Files.FinishUploads(from); err != nil {
+		return fs.Errno(err)
 	}
 	if err := fs.nodes.prepareUnlink(in.Caller, target); err != nil {
 		return fs.Errno(err)

@@ -14,7 +14,6 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host/disk"
 )
 
 const (
@@ -25,6 +24,9 @@ const (
 	// maxGaps bounds the recovery record. At this number, a change first fills the smallest gap.
 	maxGaps = 1024
 )
+
+// ErrDropped is the error of reading bytes that only an unfinished upload has; see Copy.Drop.
+var ErrDropped = dfs.Errorf(dfs.Stale, "read", "", "the bytes were uploaded and are no longer staged")
 
 // Copy is the local copy of a file. It has the file's length, but need not store all of its bytes.
 // Its gaps are holes on the local disk, and do not count against the staging limit. A remote gap
@@ -40,10 +42,14 @@ type Copy struct {
 	file       *file
 	references atomic.Int32
 	preserved  atomic.Bool
+	handOver   func() // if not nil, disposes of the file after the last release
 
 	mu     sync.Mutex // held to change the fields below, and by readers
 	length int64
 	gaps   sparse.Gaps
+	// dropped is the length of the prefix that Drop has removed. It is a remote gap, although the
+	// base does not have those bytes yet.
+	dropped int64
 }
 
 // NewCopy returns a copy, with one reference, that consists of the first length bytes of its base.
@@ -83,8 +89,53 @@ func (c *Copy) Release() {
 		_ = c.file.Close()
 		return
 	}
-	c.dir.discard(c.file)
+	if c.handOver != nil {
+		c.handOver()
+	} else {
+		c.dir.discard(c.file)
+	}
 	c.dir.Adjust(-c.StoredBytes())
+}
+
+// Path returns the path of the staging file.
+func (c *Copy) Path() string { return c.file.path }
+
+// HandOver is like Release, but the last release calls take instead of emptying the staging file,
+// which must have the content of v. take may move the file away.
+func (c *Copy) HandOver(v dfs.FileVersion, take func(path string)) {
+	c.handOver = func() { c.dir.handOver(c.file, v, take) }
+	c.Release()
+}
+
+// Drop gives up the bytes before end, which an upload has taken. Reading them returns ErrDropped
+// until Uploaded is called. save is called before they are erased.
+func (c *Copy) Drop(end int64, save func()) error {
+	if c.file.PunchHole(c.length, 1) != nil {
+		return dfs.Errorf(dfs.NoSpace, "stage", c.dir.Path, "its file system cannot free a part of a file")
+	}
+
+	stored := c.StoredBytes()
+	c.mu.Lock()
+	c.dropped, c.gaps = end, c.gaps.With(sparse.Gap{End: end, Remote: true})
+	c.mu.Unlock()
+
+	save()
+	c.dir.Adjust(c.StoredBytes() - stored)
+	return diskError(c.file.PunchHole(0, end))
+}
+
+// Dropped returns the length of the prefix that only an unfinished upload has.
+func (c *Copy) Dropped() int64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.dropped
+}
+
+// Uploaded records that the base now has the dropped bytes.
+func (c *Copy) Uploaded() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.dropped = 0
 }
 
 // Preserve leaves the copy in the directory as unsent-INODE-NAME.RANDOM, so that an operator can
@@ -173,7 +224,7 @@ func (c *Copy) reshape(length int64, gaps sparse.Gaps, change func() error) erro
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.length, c.gaps = length, gaps
+	c.length, c.gaps, c.dropped = length, gaps, min(c.dropped, length)
 	return nil
 }
 
@@ -187,7 +238,7 @@ func (c *Copy) gapsAtLength(length int64) sparse.Gaps {
 
 // zero overwrites a range of the staging file with zeros.
 func (c *Copy) zero(start, end int64) error {
-	if puncher, ok := c.file.ScratchFile.(disk.HolePuncher); ok && puncher.PunchHole(start, end-start) == nil {
+	if c.file.PunchHole(start, end-start) == nil {
 		return nil
 	}
 
@@ -224,6 +275,9 @@ func (t Content) ReadAt(p []byte, offset int64) (int, error) {
 	n, err := t.Copy.file.ReadAt(p[:min(int64(len(p)), length-offset)], offset)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
+	}
+	if offset < t.Copy.Dropped() { // It may have been erased during the read.
+		return 0, ErrDropped
 	}
 
 	for _, g := range gaps.Within(offset, offset+int64(n)) {
@@ -323,6 +377,9 @@ func (t Content) limitGaps() error {
 // fill stores the bytes of a gap.
 func (t Content) fill(g sparse.Gap) error {
 	c := t.Copy
+	if g.Start < c.dropped {
+		return ErrDropped
+	}
 	return c.reshape(c.length, c.gaps.Without(g.Start, g.End), func() error {
 		if !g.Remote {
 			return nil
@@ -375,15 +432,16 @@ func diskError(err error) error {
 
 // Record describes a Copy in a recovery record.
 type Record struct {
-	id     uint64
-	length int64
-	gaps   sparse.Gaps
+	id      uint64
+	length  int64
+	gaps    sparse.Gaps
+	dropped bool
 }
 
 // Record returns what Dir.Reopen needs after a crash.
 func (c *Copy) Record() Record {
 	length, gaps := c.Layout()
-	return Record{c.file.id, length, gaps}
+	return Record{c.file.id, length, gaps, c.Dropped() > 0}
 }
 
 // Code encodes or decodes the record.
@@ -391,6 +449,7 @@ func (r *Record) Code(c *recovery.Codec) {
 	recovery.Int(c, &r.id)
 	recovery.Int(c, &r.length)
 	r.gaps.Code(c)
+	c.Flags(&r.dropped)
 }
 
 // Length returns the length that the copy had when the record was made.
@@ -402,6 +461,10 @@ func (r *Record) Length() int64 { return r.length }
 // The crash may have interrupted a change, which the kernel will resend. A longer file is cut to
 // the recorded length, so that a resent append is not applied twice. A shorter one stays as it is.
 func (d *Dir) Reopen(r Record) (*Copy, error) {
+	if r.dropped { // The upload that had the rest has ended with the daemon.
+		return nil, ErrDropped
+	}
+
 	f, err := d.claim(r.id)
 	if f == nil {
 		return nil, err

@@ -33,7 +33,9 @@ const (
 	maxSpareFiles = 32
 	// maxPreservedNameBytes leaves space for a prefix and a suffix in a 255-byte file name.
 	maxPreservedNameBytes = 200
-	filePattern           = "forebay-*.staged"
+	// reservedDiskBytes is the free space of the disk below which the directory counts as tight.
+	// Other programs need some, and so do the servers of a mount that runs its own.
+	reservedDiskBytes = 128 << 20
 )
 
 // Dir is a staging directory. Several FUSE mounts may share one. Limit applies to the files of this
@@ -145,6 +147,12 @@ func (d *Dir) Adjust(delta int64) { d.used.Add(delta) }
 // Free returns the bytes that neither copies nor unsent files use. It can be negative.
 func (d *Dir) Free() int64 { return d.Limit - d.used.Load() - d.unsent.bytes.Load() }
 
+// IsTight reports whether the disk is almost full.
+func (d *Dir) IsTight() bool {
+	usage, err := d.disk.GetDiskUsage(d.Path)
+	return err == nil && usage.AvailBytes < reservedDiskBytes
+}
+
 // Used returns the bytes in use, without those of unsent files.
 func (d *Dir) Used() int64 { return d.used.Load() }
 
@@ -176,7 +184,7 @@ func (d *Dir) create() (*file, error) {
 		return nil, d.createError(err)
 	}
 
-	path := filepath.Join(d.Path, strings.Replace(filePattern, "*", d.randomName(), 1))
+	path := filepath.Join(d.Path, strings.Replace(disk.StagingPattern, "*", d.randomName(), 1))
 	scratch, err := disk.CreateScratch(d.disk, path)
 	if err != nil {
 		return nil, d.createError(err)
@@ -258,6 +266,23 @@ func (d *Dir) discard(f *file) {
 func (d *Dir) remove(f *file) {
 	_ = f.Close()
 	_ = d.disk.Remove(f.path)
+	d.state.Drop(&f.slot)
+}
+
+// handOver closes a file, gives it its disk.HandoverName for v, and calls take with its path. It
+// removes the file unless take has moved it.
+func (d *Dir) handOver(f *file, v dfs.FileVersion, take func(path string)) {
+	path := disk.HandoverName(f.path, uint64(v.Inode), v.Version)
+	if d.disk.Rename(f.path, path) != nil {
+		d.remove(f)
+		return
+	}
+
+	f.path = path
+	d.assignID(f) // If the daemon crashes, the next one removes the file.
+	_ = f.Close()
+	take(path)
+	_ = d.disk.Remove(path)
 	d.state.Drop(&f.slot)
 }
 

@@ -29,7 +29,7 @@ func CountUnsent(files vfs.FS, dir string) (count, bytes int64) {
 			continue
 		}
 
-		staged, _ := filepath.Match(filePattern, name)
+		staged, _ := filepath.Match(disk.StagingPattern, name)
 		if strings.HasPrefix(name, unsentPrefix) || (staged && info.Length > 0 && disk.IsAbandoned(files, path)) {
 			count++
 			bytes += info.DiskBytes

@@ -15,6 +15,7 @@ const KindCrashDaemon = "crash-daemon"
 // FUSEOperations lists the operations that use FUSE mounts.
 var FUSEOperations = []string{
 	"fuse-read", "fuse-replace", "fuse-stale", "fuse-append", "fuse-follow", "fuse-patch", "fuse-lock", "fuse-local",
+	"fuse-save",
 }
 
 // FUSE configures the FUSE mounts, which exist once an operation has used them.
@@ -36,7 +37,7 @@ func (f FUSE) check() error {
 var fuseProfile = Profile{
 	name:           "fuse",
 	operations:     []string{"fuse-read", "fuse-replace", "fuse-append"},
-	moreOperations: []string{"fuse-stale", "fuse-follow", "fuse-patch", "fuse-lock", "fuse-local"},
+	moreOperations: []string{"fuse-stale", "fuse-follow", "fuse-patch", "fuse-lock", "fuse-local", "fuse-save"},
 	oneOf:          []string{KindCrashDaemon, KindCrashDaemon, KindKillLeader},
 	moreFaults: []string{
 		KindCrashDaemon, KindKillLeader, KindCutLeader, "cut-client", "isolate-client", "restart-worker",
@@ -56,7 +57,7 @@ var fuseProfile = Profile{
 		}
 	},
 	// The files are small, so make the code treat them as large ones.
-	buggify:            []string{"fuse: "},
+	buggify:            []string{"a mount"},
 	buggifyProbability: 0.5,
 	calmOdds:           5,
 }

@@ -50,3 +50,18 @@ func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts .
 	_, err := c.client.CreateEmpty(ctx, string(path), opts...)
 	return err
 }
+
+// Create creates a file that all clients can open at once, and returns its status and the write of
+// its content. The file is empty, and only in the namespace, until that write is closed or
+// client.Writer.KeepEmpty is called. Any other write of the file takes over.
+func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.FileStatus, *client.Writer, error) {
+	w, err := c.client.Create(ctx, string(path), client.WithMode(mode),
+		option.Func(func(o *blockio.Options) { o.Readable = true }))
+	if err != nil {
+		return nil, nil, err
+	}
+
+	empty := *w.Status()
+	empty.Version, empty.Token = 1, ""
+	return &empty, w, nil
+}

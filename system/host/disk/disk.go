@@ -3,6 +3,7 @@
 package disk
 
 import (
+	"io"
 	"sync"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -73,10 +74,12 @@ type diskFile struct {
 const writePieceBytes = 128 << 10
 
 // WriteAt implements vfs.File. It writes at most writePieceBytes at a time.
-func (f *diskFile) WriteAt(p []byte, offset int64) (n int, err error) {
+func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) { return writeInPieces(f.File, p, offset) }
+
+func writeInPieces(w io.WriterAt, p []byte, offset int64) (n int, err error) {
 	for {
 		piece := p[n:min(len(p), n+writePieceBytes)]
-		wrote, err := f.File.WriteAt(piece, offset+int64(n))
+		wrote, err := w.WriteAt(piece, offset+int64(n))
 		n += wrote
 		if err != nil || n >= len(p) {
 			return n, err

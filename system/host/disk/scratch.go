@@ -1,18 +1,30 @@
 package disk
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"os"
+	"path/filepath"
+	"strings"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sys/unix"
+
+	"github.com/forebay/forebay/system/host/statedir"
+	"github.com/forebay/forebay/system/host/trust"
 )
 
 // ScratchFile is a file that is read, written and truncated at any offset, and never synced. Its
-// content survives the process, but not a power loss. It may also implement HolePuncher.
+// content survives the process, but not a power loss.
 type ScratchFile interface {
+	plainScratch
+	HolePuncher
+}
+
+type plainScratch interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
@@ -48,12 +60,30 @@ func openScratch(files vfs.FS, name string, create bool) (ScratchFile, error) {
 		return nil, err
 	}
 
-	scratch, ok := file.(ScratchFile)
+	scratch, ok := file.(plainScratch)
 	if !ok {
 		_ = file.Close()
 		return nil, fmt.Errorf("open %s: the file system cannot truncate files", name)
 	}
-	return scratch, nil
+	return zeroingScratch{scratch}, nil
+}
+
+// zeroingScratch is a ScratchFile on a simulated disk, which has no holes.
+type zeroingScratch struct{ plainScratch }
+
+// PunchHole implements HolePuncher by writing zeros.
+func (f zeroingScratch) PunchHole(offset, length int64) error {
+	zeros := make([]byte, length)
+	n, err := f.ReadAt(zeros, offset)
+	if err != nil && !errors.Is(err, io.EOF) {
+		return err
+	} else if n == 0 {
+		return nil
+	}
+
+	clear(zeros)
+	_, err = f.WriteAt(zeros[:n], offset)
+	return err
 }
 
 // realScratch holds a shared flock, by which IsAbandoned recognizes that the file is open.
@@ -73,6 +103,9 @@ func openRealScratch(name string, create bool) (ScratchFile, error) {
 	_ = syscall.Flock(int(file.Fd()), syscall.LOCK_SH) // Some file systems have no locks.
 	return realScratch{file}, nil
 }
+
+// WriteAt implements io.WriterAt. It writes at most writePieceBytes at a time.
+func (f realScratch) WriteAt(p []byte, offset int64) (int, error) { return writeInPieces(f.File, p, offset) }
 
 // PunchHole implements HolePuncher.
 func (f realScratch) PunchHole(offset, length int64) error { return punchHole(f.Fd(), offset, length) }
@@ -120,4 +153,38 @@ func IsAbandoned(files vfs.FS, name string) bool {
 	defer file.Close()
 
 	return syscall.Flock(int(file.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil
+}
+
+// StagingPattern matches the names of the scratch files in which a FUSE mount stages writes.
+const StagingPattern = "forebay-*.staged"
+
+// HandoverName returns the name that a staging file must be given before a worker takes it as the
+// cached data of a version. Only its owner can rename it, so that shows the owner's consent.
+func HandoverName(name string, inode, version uint64) string {
+	suffix := fmt.Sprintf("-%d-%d.staged", inode, version)
+	return strings.TrimSuffix(strings.TrimSuffix(name, suffix), ".staged") + suffix
+}
+
+// CanTakeOver reports whether name is a staging file of this user, without other links, that can be
+// renamed into dir. It also returns its length.
+func CanTakeOver(files vfs.FS, name, dir string) (length int64, ok bool) {
+	var s syscall.Stat_t
+	staged, _ := filepath.Match(StagingPattern, filepath.Base(name))
+	if vfs.Root(files) != vfs.Root(Real) || !staged || !filepath.IsAbs(name) || syscall.Lstat(name, &s) != nil {
+		return 0, false
+	}
+	if s.Mode&syscall.S_IFMT != syscall.S_IFREG || int(s.Uid) != os.Geteuid() || s.Nlink != 1 {
+		return 0, false
+	}
+
+	// No other user may be able to swap the file, and a file in an under store is never taken.
+	if trust.CheckPath(name) != nil || !statedir.IsMarked(unix.AT_FDCWD, filepath.Dir(name)) {
+		return 0, false
+	}
+
+	// Even within one file system, a rename cannot cross mounts. Linux checks that before it looks
+	// for the file.
+	const missing = ".forebay-missing"
+	err := os.Rename(filepath.Join(filepath.Dir(name), missing), filepath.Join(dir, missing))
+	return s.Size, errors.Is(err, fs.ErrNotExist)
 }

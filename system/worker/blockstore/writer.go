@@ -109,7 +109,12 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 		s.index.refund(w.file, bytes)
 		return err
 	}
+	return w.writePage(ctx, b, page, data)
+}
 
+// writePage writes a page of b, whose space is reserved.
+func (w *Writer) writePage(ctx context.Context, b *block, page int, data []byte) error {
+	s := w.s
 	checksums := checksumPage(data)
 	bk, err := s.disk.acquirePair(ctx, w.file, b.tier)
 	if err != nil {
@@ -117,7 +122,7 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 	}
 	defer s.disk.releasePair(bk)
 
-	start, _ := w.unboundedGeometry().span(index, page)
+	start, _ := w.unboundedGeometry().span(b.index, page)
 	if err := s.disk.writeData(bk, start, data); err != nil {
 		return err
 	}
@@ -125,6 +130,29 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 	s.Counters.AdmittedBytes.Add(int64(len(data)))
 	b.set(w.unboundedGeometry(), page, &checksums, int64(len(data)))
 	return nil
+}
+
+// Rewrite replaces a page that was appended before, if this writer has it. It returns
+// InvalidArgument unless data is exactly that page. After an error the caller must call Abort.
+func (w *Writer) Rewrite(ctx context.Context, offset int64, data []byte) error {
+	g := w.unboundedGeometry()
+	index, page := g.locate(offset)
+	if w.filled > 0 && offset == w.next-int64(w.filled) && len(data) == w.filled {
+		copy(*w.buffer, data)
+		return nil
+	}
+
+	if start, end := g.span(index, page); offset != start || int64(len(data)) != end-start ||
+		(w.filled > 0 && offset == w.next-int64(w.filled)) {
+		return dfs.Errorf(dfs.InvalidArgument, "rewrite", w.ref.describe(), "%d bytes at offset %d are not a page",
+			len(data), offset)
+	}
+
+	i := slices.IndexFunc(w.blocks, func(b *block) bool { return b.index == index })
+	if i < 0 || !w.blocks[i].has(page) {
+		return nil
+	}
+	return w.writePage(ctx, w.blocks[i], page, data)
 }
 
 // Length returns the end offset of the data appended so far.

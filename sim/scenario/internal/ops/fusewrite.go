@@ -308,10 +308,16 @@ type localFile struct {
 
 // modifyLocal modifies a file through one descriptor, and checks that another descriptor on the
 // same FUSE mount sees each change at once. The file may be unlinked meanwhile.
-func (p *process) modifyLocal(ctx context.Context) error {
+func (p *process) modifyLocal(ctx context.Context) (err error) {
 	c := p.newContent()
 	l := &localFile{process: p, name: p.uniqueName("local"), want: c.Bytes()}
-	err := cmp.Or(p.putOutside(l.name, c), p.discover(ctx, l.name))
+	defer func() {
+		if l.unlinked && p.Run.Spec.FUSE.StagingSize > 0 { // It may not have fitted into that space.
+			err = ignoreReplaced(err)
+		}
+	}()
+
+	err = cmp.Or(p.putOutside(l.name, c), p.discover(ctx, l.name))
 	if err != nil {
 		return err
 	}

@@ -45,6 +45,7 @@ var ByName = map[string]Operation{
 	"fuse-patch":         onFUSE((*process).patch),
 	"fuse-read":          onFUSE((*process).readReplaced),
 	"fuse-replace":       onFUSE((*process).replaceAny),
+	"fuse-save":          onFUSE((*process).save),
 	"fuse-stale":         onFUSE((*process).readStale),
 	"import":             importTree,
 	"job":                submitJob,

@@ -142,7 +142,7 @@ type Options struct {
 	Symlink, Special                                  string
 	Properties                                        []byte // an encoded dfs.Properties, or nil
 	Overwrite, Atomic, Parents, NoTakeover, NoReplace bool
-	ImplicitParents                                   bool
+	ImplicitParents, Readable                         bool
 	IfVersion                                         dfs.FileVersion
 	Sources                                           []Source
 }

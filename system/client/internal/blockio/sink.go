@@ -50,6 +50,13 @@ func (w *Writer) newUpload(p *replicaPicker, toUfs bool) *upload {
 	}
 }
 
+// newUploadTo returns an upload to the cache of one worker, which does not fail over.
+func (w *Writer) newUploadTo(worker *Worker) *upload {
+	u := w.newUpload(&replicaPicker{c: w.c.core, ranked: []*Worker{worker}, failed: map[dfs.WorkerID]bool{}}, false)
+	u.replayable = false
+	return u
+}
+
 // blockSink implements MUST_CACHE and ASYNC_THROUGH. It sends each block to distinct workers, all
 // of which must acknowledge it before the next block starts.
 type blockSink struct {
@@ -133,6 +140,8 @@ type throughSink struct {
 	main  *upload
 	index uint32
 	side  *upload // caches the current block on another worker; may be nil
+	// elsewhere has the blocks for which a side upload was begun, in ascending order.
+	elsewhere []uint32
 }
 
 // write implements sink. It fails only if the upload to the under store fails, and ignores failures
@@ -145,7 +154,7 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 		return err
 	}
 
-	if s.w.o.WriteType == dfs.WriteCacheThrough && s.w.spliced == 0 { // Only the main worker gets sources.
+	if s.w.o.WriteType == dfs.WriteCacheThrough && s.w.spliced == 0 && s.w.staged == nil { // Only the main worker gets those.
 		s.cacheElsewhere(index, piece)
 	} else if s.side != nil {
 		s.side.close()
@@ -168,6 +177,9 @@ func (s *throughSink) start() error {
 
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
+	if s.w.staged != nil {
+		s.main.header.StagingFile = s.w.staged.path
+	}
 	return nil
 }
 
@@ -223,9 +235,15 @@ func (s *throughSink) beginSide(index uint32) {
 	if owner == nil || owner.ID == s.main.worker.ID || s.w.c.core.workers.suspected(owner.Address) {
 		return
 	}
-	only := &replicaPicker{c: s.w.c.core, ranked: []*Worker{owner}, failed: map[dfs.WorkerID]bool{}}
-	s.side = s.w.newUpload(only, false)
-	s.side.replayable = false
+	s.side = s.w.newUploadTo(owner)
+	s.elsewhere = append(s.elsewhere, index)
+}
+
+// mayRewrite reports whether only the main upload has received the range [start, end). Another
+// worker might keep the old bytes under the same version.
+func (s *throughSink) mayRewrite(start, end int64) bool {
+	i, _ := slices.BinarySearch(s.elsewhere, s.w.blockIndex(start))
+	return i == len(s.elsewhere) || s.elsewhere[i] > s.w.blockIndex(end-1)
 }
 
 // endSide commits the upload that caches the current block, if any, and records the block's

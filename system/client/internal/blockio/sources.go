@@ -83,6 +83,9 @@ const minHoleBytes = dfs.PageSizeBytes
 
 // WriteZeros implements client.Writer.WriteZeros.
 func (w *Writer) WriteZeros(length int64) error {
+	if length < minHoleBytes && w.staged.isOpen() {
+		return w.WriteStaged(length)
+	}
 	if length >= minHoleBytes && w.o.writesThrough() {
 		return w.splice(&pb.SourceRange{Length: length})
 	}
@@ -106,13 +109,23 @@ func (o *Options) writesThrough() bool {
 	return o.WriteType == dfs.WriteThrough || o.WriteType == dfs.WriteCacheThrough
 }
 
-// splice makes the worker append source to the object in the under store.
-func (w *Writer) splice(source *pb.SourceRange) error {
+// endPage sends the current page, so that something other than data can follow.
+func (w *Writer) endPage() error {
 	if _, err := w.space(); err != nil { // The Writer has failed or is closed.
 		return err
 	}
-
 	if err := w.flush(); err != nil {
+		return err
+	}
+
+	w.page.Free() // If the page is empty, flush has kept it, but its size depends on its offset.
+	w.page = nil
+	return nil
+}
+
+// splice makes the worker append source to the object in the under store.
+func (w *Writer) splice(source *pb.SourceRange) error {
+	if err := w.endPage(); err != nil {
 		return err
 	}
 
@@ -121,8 +134,6 @@ func (w *Writer) splice(source *pb.SourceRange) error {
 		w.unwritten += source.Length
 	}
 
-	w.page.Free() // If the page is empty, flush has kept it, but its size depends on its offset.
-	w.page = nil
 	err := w.sink.write(w.blockIndex(w.length), chunk{offset: w.length, source: source})
 	w.length += source.Length
 	w.err = dfs.Wrap(err, "write", string(w.status.Path))

@@ -35,12 +35,17 @@ const (
 	prepareStallLimit = 8
 )
 
-// chunk is an immutable piece of a file. It has either data, at most a page of it, or a source.
+// chunk is an immutable piece of a file. It has data, at most a page of it, or a source, or a
+// range of a staging file.
 type chunk struct {
 	offset int64
 	page   *rpc.PageBuffer
 	crc32c uint32
 	source *pb.SourceRange
+	// rewrite is set if the data replaces bytes that were sent before.
+	rewrite bool
+	// staged is the length of the range that the worker reads from the header's staging file.
+	staged int64
 }
 
 // dataBytes returns the length of the chunk's data.
@@ -68,6 +73,7 @@ type upload struct {
 	picker *replicaPicker
 	cache  func(chunk) bool // whether the worker should cache a chunk; nil means always
 	copied int64            // the length of the sources that were sent
+	staged int64            // the length of the ranges of a staging file that were sent
 	// issued is when the write token in header was issued. It is zero for a copy of an existing
 	// block, which has a read token.
 	issued   time.Time
@@ -99,7 +105,10 @@ func (u *upload) send(piece chunk) error {
 	}
 
 	u.buffer(piece)
-	u.length += piece.dataBytes()
+	if !piece.rewrite {
+		u.length += piece.dataBytes() + piece.staged
+	}
+	u.staged += piece.staged
 	u.copied += piece.source.GetLength()
 	if err := u.transmit(piece); err != nil {
 		return u.restart(err)
@@ -159,8 +168,9 @@ func (u *upload) response() (response *pb.WriteResponse, err error) {
 }
 
 // storeStallLimit returns the number of stallDetector intervals for which the worker may be busy
-// with the under store. It allows one more for each 128 MiB of sources.
-func (u *upload) storeStallLimit() int64 { return prepareStallLimit + u.copied>>27 }
+// with the under store. It allows one more for each 128 MiB of sources, and for each 8 MiB that the
+// worker reads from a staging file and uploads.
+func (u *upload) storeStallLimit() int64 { return prepareStallLimit + u.copied>>27 + u.staged>>23 }
 
 // close cancels the stream and frees the replay buffer. It is idempotent.
 func (u *upload) close() {
@@ -421,6 +431,11 @@ func (u *upload) renewSource(source *pb.SourceRange) (*pb.SourceRange, error) {
 
 // transmit sends a chunk without copying it. It may block on flow control.
 func (u *upload) transmit(piece chunk) error {
+	if piece.staged > 0 {
+		u.stall.limit.Store(u.storeStallLimit())
+		return u.message(&pb.WriteRequest{Offset: piece.offset, Length: piece.staged, Rewrite: piece.rewrite})
+	}
+
 	if piece.source != nil {
 		source, err := u.renewSource(piece.source)
 		if err != nil {
@@ -433,6 +448,7 @@ func (u *upload) transmit(piece chunk) error {
 
 	request := &pb.WriteRequest{
 		Offset: piece.offset, Cache: u.cache == nil || u.cache(piece), Crc32C: piece.crc32c, Data: piece.page.Bytes(),
+		Rewrite: piece.rewrite,
 	}
 	return u.message(&rpc.WritePage{WriteRequest: request, Buffer: piece.page})
 }

@@ -35,6 +35,7 @@ type Writer struct {
 	ref     *pb.FileRef
 	created time.Time // when the token in ref was issued
 	sink    sink
+	staged  *stagingFile // nil unless UseStagingFile has succeeded
 
 	spliced   int64 // bytes that were sent as sources
 	unwritten int64 // those of them that are zeros or come from the previous version
@@ -95,6 +96,7 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{
 		Path: string(path), BlockSize: o.BlockSize, Mode: o.Mode, Overwrite: o.Overwrite,
 		Recursive: o.Parents, ImplicitParents: o.ImplicitParents, Empty: empty, Atomic: o.Atomic,
+		Readable:  o.Readable,
 		WriteType: pb.WriteType(o.WriteType), ReplicationMin: o.MinReplicas, ReplicationMax: o.MaxReplicas,
 		ReplicationDurable: o.DurableReplicas,
 		Symlink:            o.Symlink, Special: o.Special,
@@ -216,8 +218,7 @@ func (w *Writer) flush() error {
 
 	w.page.Truncate(w.filled)
 	offset := w.length - int64(w.filled)
-	piece := newChunk(offset, w.page)
-	err := w.sink.write(w.blockIndex(offset), piece)
+	err := w.sink.write(w.blockIndex(offset), newChunk(offset, w.page))
 	w.c.core.Counters.BytesWritten.Add(int64(w.filled))
 	w.page.Free()
 	w.page, w.filled = nil, 0
@@ -225,6 +226,58 @@ func (w *Writer) flush() error {
 		w.err = dfs.Wrap(err, "write", string(w.status.Path))
 	}
 	return w.err
+}
+
+// Rewrite implements client.Writer.Rewrite.
+func (w *Writer) Rewrite(r io.ReaderAt, start, end int64) error {
+	if w.err != nil || w.done {
+		_, err := w.space() // It says why.
+		return err
+	}
+
+	through, ok := w.sink.(*throughSink)
+	if !ok || !through.mayRewrite(start, end) {
+		return dfs.Errorf(dfs.UnsupportedFeature, "rewrite", string(w.status.Path),
+			"workers have stored those bytes already: write the file again")
+	}
+
+	if w.staged.isOpen() {
+		w.err = dfs.Wrap(through.main.send(chunk{offset: start, staged: end - start, rewrite: true}), "rewrite",
+			string(w.status.Path))
+		return w.err
+	}
+
+	for offset := start; offset < end && w.err == nil; offset += dfs.PageSizeBytes {
+		w.err = dfs.Wrap(w.rewritePage(through, r, offset, end), "rewrite", string(w.status.Path))
+	}
+	return w.err
+}
+
+// rewritePage sends the page at offset again, up to end. Its last bytes may not have been sent yet.
+func (w *Writer) rewritePage(through *throughSink, r io.ReaderAt, offset, end int64) error {
+	end = min(end, offset+dfs.PageSizeBytes)
+	sent := w.length - int64(w.filled)
+	if end > sent {
+		from := max(offset, sent)
+		if _, err := io.ReadFull(io.NewSectionReader(r, from, end-from), w.page.Bytes()[from-sent:end-sent]); err != nil {
+			return err
+		}
+		end = sent
+	}
+
+	if end <= offset {
+		return nil
+	}
+
+	page := rpc.NewPageBuffer(int(end - offset))
+	defer page.Free()
+	if _, err := io.ReadFull(io.NewSectionReader(r, offset, end-offset), page.Bytes()); err != nil {
+		return err
+	}
+
+	piece := newChunk(offset, page)
+	piece.rewrite = true
+	return through.main.send(piece)
 }
 
 // Close commits the file, or abandons it on failure.
@@ -246,6 +299,15 @@ func (w *Writer) Abort() {
 	}
 	w.err = dfs.Errorf(dfs.Canceled, "write", string(w.status.Path), "the writer was aborted")
 	w.end(true)
+}
+
+// KeepEmpty implements client.Writer.KeepEmpty.
+func (w *Writer) KeepEmpty(ctx context.Context) error {
+	abandon := &pb.AbandonFile{Inode: w.ref.Inode, Version: w.ref.Version, KeepEmpty: true}
+	_, w.err = w.c.Mutate(ctx, "close", string(w.status.Path),
+		&pb.Operation{Kind: &pb.Operation_AbandonFile{AbandonFile: abandon}}, session.Batched)
+	w.end(false)
+	return w.err
 }
 
 // commit waits until the data is stored, and then completes the file. If the worker that prepared a
@@ -271,7 +333,8 @@ func (w *Writer) commit() error {
 func (w *Writer) complete() error {
 	complete := &pb.CompleteFile{
 		Inode: uint64(w.status.ID), Version: w.status.Version, Length: w.length, Prepared: w.prepared,
-		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path), Conditional: w.o.IfVersion.Inode != 0,
+		WriteType: pb.WriteType(w.o.WriteType), Path: string(w.status.Path),
+		Conditional: w.o.IfVersion.Inode != 0 || w.o.Readable,
 		BaseModTime: w.baseModTime, WrittenTime: w.writtenTime, Xattrs: w.xattrs,
 	}
 
@@ -313,7 +376,7 @@ func (w *Writer) complete() error {
 		w.status.ID = completed.ID
 		w.status.Version = completed.Version
 		w.status.Fingerprint = completed.Fingerprint
-		if renamed || (w.spliced > 0 && w.unwritten <= dfs.MaxCarriedBytes) {
+		if renamed || (w.spliced > 0 && w.unwritten <= dfs.MaxCarriedBytes && w.staged == nil) {
 			w.fillCache(completed)
 		}
 	}

@@ -137,12 +137,12 @@ func (r *fixture) create(p dfs.Path, w dfs.WriteType) {
 	out, err := r.e.Create(ctx, root, p, &proto.CreateFile{WriteType: proto.WriteType(w), Recursive: true})
 	r.must(err)
 	id, version, _ := out.Proposal.Result()
-	completing := root
+	completing, length := root, int64(1) // An empty file would yield to the store.
 	if w != dfs.WriteMustCache && w != dfs.WriteAsyncThrough {
-		completing.Stored = &ufs.Entry{}
+		completing.Stored, length = &ufs.Entry{}, 0
 	}
 
-	out, err = r.e.Complete(ctx, completing, &proto.CompleteFile{Inode: uint64(id), Version: version}, nil)
+	out, err = r.e.Complete(ctx, completing, &proto.CompleteFile{Inode: uint64(id), Version: version, Length: length}, nil)
 	r.must(err)
 	r.must(out.Proposal.Wait(ctx))
 }

@@ -34,6 +34,8 @@ func checkCreate(op *proto.CreateFile, p dfs.Path) error {
 	case op.Empty && op.Overwrite:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p),
 			"an empty file cannot be created with overwrite: truncate the existing file")
+	case op.Readable && (op.Empty || op.Overwrite || op.Atomic || op.Symlink+op.Special != ""):
+		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "only the write of a new file can be readable")
 	case op.ReplicationDurable < 0:
 		return dfs.Errorf(dfs.InvalidArgument, what, string(p), "durable replicas %d: want 0 or more",
 			op.ReplicationDurable)

@@ -376,6 +376,14 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 		if err != nil {
 			return err
 		}
+
+		if op.KeepEmpty && isUnwritten(n) && open.writeType != dfs.WriteMustCache {
+			queued := *n
+			queued.Persist = dfs.ToBePersisted
+			t.reindex(n, &queued)
+			n = &queued
+		}
+
 		t.abandon(n, open)
 		return nil
 	})

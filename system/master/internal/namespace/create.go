@@ -29,8 +29,8 @@ func (t *Proposal) LockDelegated() bool { return t.result.count == 1 }
 
 // Create creates a file with an open write or, with op.Overwrite, opens a new version of an
 // existing file. The file is visible at once, and keeps its previous length and version until
-// Complete. With op.Empty it is complete immediately. With op.Atomic nothing is visible before
-// Complete; see atomic.go.
+// Complete. With op.Empty it is complete immediately, and with op.Readable it looks so. With
+// op.Atomic nothing is visible before Complete; see atomic.go.
 //
 // It returns AlreadyExists, IsDirectory, or InvalidArgument for invalid values and for a write type
 // that needs a missing under store.
@@ -164,7 +164,7 @@ func isFlush(r *Request, n *inodestore.Inode, op *proto.CreateFile) bool {
 // is about to be written needs at least one byte, which saves an upload that would be refused.
 func (e *Evaluator) checkCreateQuota(r *Request, f found, p dfs.Path, op *proto.CreateFile) error {
 	growth := dfs.Quota{Inodes: int64(f.missing)}
-	if !op.Empty {
+	if !op.Empty && !op.Readable {
 		growth.Bytes = 1
 	}
 	return e.checkQuota(r, f.deepest.ID, 0, growth, "create", p)
@@ -246,6 +246,10 @@ func (t *txn) newFile(
 	n.ModTime = t.e.now()
 	t.e.placeInode(r, n, parent, existing)
 
+	if op.Readable {
+		n.Version, n.LastVersion = 1, 2
+		t.reindex(&inodestore.Inode{ID: n.ID}, n)
+	}
 	if !op.Empty {
 		t.putInode(n)
 		t.beginWrite(r, n, dfs.WriteType(op.WriteType))
@@ -293,9 +297,13 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	if err := t.e.checkTargetAccess(r, f, p, op); err != nil {
 		return nil, err
 	}
-	if f.inode.Writing && op.NoTakeover {
+
+	// The creator of a readable file may keep its write open for long without writing anything.
+	idle := isUnwritten(f.inode) && f.inode.LastVersion == 2 && f.inode.Persist == dfs.NotPersisted
+	if f.inode.Writing && op.NoTakeover && !idle {
 		return nil, dfs.Errorf(dfs.Incomplete, "create", string(p), "another client is writing the file: try again")
 	}
+
 	if f.inode.Writing {
 		t.unfinished(f.inode)
 	}

@@ -149,24 +149,41 @@ func (e *Evaluator) YieldToStore(
 			return err
 		}
 
-		mount, _ := e.m.Mounts().Resolve(p)
-		privileged := dfs.Identity{User: n.Owner}.Superuser(r.Superuser)
-		if isForeignTo(n) && !privileged && n.Owner != Discovered(mount, at.parent, entry).Owner {
-			t.drop(n)
-			t.addFromStore(at.parent, p.Parent(), &entry)
-			return t.persistParents(n)
-		}
-
-		stored := asPersisted(n, "")
-		t.putInode(stored)
-		t.reindex(n, stored)
-		e.newFiles.endPublish(n.ID)
-		if _, err := t.syncChild(at.parent, stored, SyncEntry{Entry: entry}, p.Parent(), onRemoved); err != nil {
-			return err
-		}
-		return t.persistParents(n)
+		return t.yieldToStore(at.parent, n, entry, p.Parent(), r.Superuser, onRemoved)
 	})
 }
+
+// yieldToStore replaces the unpersisted file n in dir by the store's entry. It keeps the inode only
+// if that gives its owner nothing of another user's.
+func (t *txn) yieldToStore(
+	parent, n *inodestore.Inode, entry ufs.Entry, dir dfs.Path, superuser string, onRemoved Removed,
+) error {
+	mount, _ := t.e.m.Mounts().Resolve(dir)
+	privileged := dfs.Identity{User: n.Owner}.Superuser(superuser)
+	if isForeignTo(n) && !privileged && n.Owner != Discovered(mount, parent, entry).Owner {
+		t.drop(n)
+		t.addFromStore(parent, dir, &entry)
+		return t.persistParents(n)
+	}
+
+	stored := asPersisted(n, "")
+	t.putInode(stored)
+	t.reindex(n, stored)
+	t.e.newFiles.endPublish(n.ID)
+	if _, err := t.syncChild(parent, stored, SyncEntry{Entry: entry}, dir, onRemoved); err != nil {
+		return err
+	}
+	return t.persistParents(n)
+}
+
+// isUnwritten reports whether n is an empty file that has never had content, and is not persisted.
+func isUnwritten(n *inodestore.Inode) bool {
+	return n.Type == dfs.TypeFile && n.Version == 1 && n.Length == 0 && n.Persist != dfs.Persisted
+}
+
+// yieldsToStore reports whether a sync replaces the unpersisted file n by what it finds at its
+// path. That is so if n has nothing to lose, and is not meant to replace anything.
+func yieldsToStore(n *inodestore.Inode) bool { return isUnwritten(n) && n.Unpublished }
 
 // AdoptForeignDirectory records that another program has created the directory p, which existed
 // only in the namespace. The caller's lock covers p or something below it.

@@ -43,7 +43,7 @@ type Difference struct {
 // Differs reports whether a sync with the entry e would change n, which has the same name.
 func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 	switch {
-	case n.Writing && n.Version == 0:
+	case (n.Writing && n.Version == 0) || yieldsToStore(n):
 		return true
 	case Protected(n):
 		return false

@@ -380,8 +380,10 @@ type Rename struct {
 	From, To  dfs.Path
 	Via       []dfs.Path `json:",omitempty"` // see Evaluator.LockVia
 	NoReplace bool
-	Began     time.Time
-	Stopped   bool `json:",omitempty"` // the under store must not be changed further, as after a restore
+	// SparesStore is like NoReplace, but only for the under store.
+	SparesStore bool `json:",omitempty"`
+	Began       time.Time
+	Stopped     bool `json:",omitempty"` // the under store must not be changed further, as after a restore
 
 	// Stored is the source as the under store has it, or nil if it is not persisted.
 	Stored      *RenamedObject `json:",omitempty"`

@@ -4,9 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -19,6 +17,16 @@ func createFile(
 		// Masters may have different defaults, so put the actual size in the journal entry.
 		op.BlockSize = c.BlockSizeBytes
 	}
+
+	if id := dfs.InodeID(op.IfInode); id != 0 && !writesThrough(op) && c.Persister.IsOverdue(id) {
+		if err := c.mayBlock(); err != nil {
+			return nil, err
+		}
+		if err := c.Persister.AwaitOverdue(ctx, id); err != nil {
+			return nil, dfs.Wrap(err, "wait for the upload of", string(p))
+		}
+	}
+
 	if r.Lock == nil && c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{}) {
 		return evaluateCreate(ctx, c, r, p, op)
 	}
@@ -61,11 +69,10 @@ func writesThrough(op *proto.CreateFile) bool {
 
 // createPlan lists what a create needs from the under store before it is evaluated.
 type createPlan struct {
-	discover   bool // look for an entry that another program has created at the path
-	refresh    bool // sync the existing file that is about to be overwritten
-	loadStored bool // look for the object that made an earlier write of a new, empty file fail
-	parents    bool // create the ancestors in the store, with their owners and modes
-	symlink    bool // create a symbolic link in the store
+	discover bool // look for an entry that another program has created at the path
+	refresh  bool // sync the existing file that is about to be overwritten
+	parents  bool // create the ancestors in the store, with their owners and modes
+	symlink  bool // create a symbolic link in the store
 }
 
 // planCreate decides from the applied state which under-store steps the create needs. If op is a
@@ -99,12 +106,11 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	looksFirst := syncs && (mount.POSIX || !through || !op.Atomic || !op.Overwrite)
 	conditional := through && op.IfInode != 0 && !mount.POSIX
 	plan.refresh = n != nil && looksFirst && !conditional && op.Overwrite && n.Persist == dfs.Persisted
-	plan.discover = n == nil && (looksFirst || (syncs && missing > 1))
+	plan.discover = n == nil && (looksFirst || (syncs && missing > 1)) && !c.Stores.JustListed(p.Parent())
 	if cacheOnly {
 		return plan
 	}
 
-	plan.loadStored = n != nil && op.Overwrite && mayHaveStoredContent(n)
 	plan.parents = mount.POSIX && ((through && !op.Atomic) || op.Symlink != "") &&
 		(missing > 1 || deepest.Persist != dfs.Persisted)
 	plan.symlink = op.Symlink != ""
@@ -125,8 +131,6 @@ func createThrough(
 	switch plan := planCreate(c, p, op); {
 	case plan.discover:
 		_, err = c.Stores.DiscoverNew(ctx, p)
-	case plan.loadStored:
-		loadIfStored(ctx, c, p)
 	case plan.refresh:
 		c.Stores.SyncIfReachable(ctx, p, p)
 	default:
@@ -164,39 +168,6 @@ func createThrough(
 		}
 		return evaluateCreate(ctx, c, r, p, op)
 	}, p)
-}
-
-// mayHaveStoredContent reports whether n is a new, empty file whose first overwrite has ended
-// without success.
-func mayHaveStoredContent(n *inodestore.Inode) bool {
-	return understore.AwaitsContent(n) && n.LastVersion > 1 && !n.Writing
-}
-
-// loadIfStored makes the object at p, if there is one, the content of the empty file at p. Without
-// that, every further write of the file would be refused. Errors are left for the write to report.
-func loadIfStored(ctx context.Context, c *call, p dfs.Path) {
-	mount, _ := c.State.Mounts().Resolve(p)
-	if mount == nil {
-		return
-	}
-
-	_ = c.Stores.Try(ctx, mount, understore.StaleReadLimit, func(ctx context.Context) error {
-		lock, err := c.Evaluator.LockPaths(ctx, p)
-		if err != nil {
-			return err
-		}
-		defer lock.Unlock()
-
-		if err := c.Barrier(ctx); err != nil {
-			return err
-		}
-
-		at, err := c.Stores.Locate(ctx, p)
-		if n, _, _, _ := c.State.Peek(p); err == nil && at.Store != nil && n != nil && mayHaveStoredContent(n) {
-			return c.Stores.LoadStoredContent(ctx, lock, at, n)
-		}
-		return err
-	})
 }
 
 // symlinkLocked creates a symbolic link in the under store and then in the namespace. The caller

@@ -179,7 +179,7 @@ func renameLocked(
 
 	record := namespace.Rename{
 		ID: c.Host.Rand().Uint64(), Source: source.ID, From: from, To: to, Via: r.Lock.Via(),
-		NoReplace: op.NoReplace || sparesTarget(c, &r, to), Began: c.Host.Now().UTC(),
+		NoReplace: op.NoReplace, SparesStore: sparesTarget(c, &r, to), Began: c.Host.Now().UTC(),
 		Identity: r.Identity, Session: r.Session, Sequence: r.Sequence,
 	}
 

@@ -134,10 +134,11 @@ func (s *storeRename) attempt(ctx context.Context) error {
 	}
 
 	_, target := s.c.State.Mounts().Resolve(s.record.To)
+	noReplace := s.record.NoReplace || s.record.SparesStore
 	o := ufs.RenameOptions{
-		ID: s.record.ID, NoReplace: s.record.NoReplace, Resume: s.progress.Started,
+		ID: s.record.ID, NoReplace: noReplace, Resume: s.progress.Started,
 		Replaces: s.record.Replaces, IfReplaces: s.record.IfReplaces,
-		Checked: !s.record.NoReplace && !s.c.exists(s.record.To), // See renameThrough.
+		Checked: !noReplace && !s.c.exists(s.record.To), // See renameThrough.
 		Copied:  s.noteCopy, Progress: &s.progress,
 		Commit: func(source ufs.Entry) error { return s.commit(&source) },
 	}

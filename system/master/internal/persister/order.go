@@ -10,7 +10,6 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
-	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -81,7 +80,7 @@ func (b *barrier) isFailing() bool { return !b.firstFailed.IsZero() }
 // waitsFor reports whether b must not open while file, which is below its directory, is unchanged.
 func (b *barrier) waitsFor(file namespace.File) bool {
 	n := file.Inode
-	if n == nil || n.Persist != dfs.ToBePersisted || isBeingFilled(n) || (b.replaces && file.Path == b.Path) {
+	if n == nil || n.Persist != dfs.ToBePersisted || (b.replaces && file.Path == b.Path) {
 		return false
 	}
 
@@ -93,9 +92,6 @@ func (b *barrier) waitsFor(file namespace.File) bool {
 	}
 	return rank < b.Rank
 }
-
-// isBeingFilled reports whether n is a new, empty file whose content is being written.
-func isBeingFilled(n *inodestore.Inode) bool { return n.Writing && understore.AwaitsContent(n) }
 
 // MayPrecedeFiles reports whether the caller must call AwaitFiles before it makes the change pub in
 // the under store. It does not block.

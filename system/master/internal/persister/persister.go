@@ -68,9 +68,12 @@ type attempt struct {
 	until     time.Time    // when the outstanding command times out, or the backoff ends
 	failures  int
 	firstSeen time.Time // when the version was first seen in the queue
-	round     uint64    // the last pass over the queue in which the file was seen
-	problem   string    // why it is not persisted yet
-	searched  bool      // the workers were asked to report the file
+	// behindSince is when this or an earlier version was first seen, or writers last waited for
+	// one.
+	behindSince time.Time
+	round       uint64 // the last pass over the queue in which the file was seen
+	problem     string // why it is not persisted yet
+	searched    bool   // the workers were asked to report the file
 
 	barrier    *barrier // set if the file is a marker
 	markerPath dfs.Path // the path that the file had when it got that barrier
@@ -204,8 +207,13 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	if state != nil && state.version == file.Inode.Version && now.Before(state.until) {
 		return false
 	}
+
 	if state == nil || state.version != file.Inode.Version {
-		state = &attempt{version: file.Inode.Version, round: p.round, firstSeen: now}
+		next := &attempt{version: file.Inode.Version, round: p.round, firstSeen: now, behindSince: now}
+		if state != nil {
+			next.behindSince = state.behindSince
+		}
+		state = next
 		p.attempts[file.Inode.ID] = state
 	}
 
@@ -216,7 +224,7 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	}
 
 	postponed := tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay
-	if postponed || isBeingFilled(file.Inode) || p.holdBack(file, state) {
+	if postponed || p.holdBack(file, state) {
 		return false
 	}
 

@@ -77,6 +77,10 @@ func (p *Persister) finish(res *proto.PersistResult) {
 		err = p.publish(res)
 	}
 
+	if _, n, _ := p.State.PathOf(id); n != nil && n.Persist == dfs.ToBePersisted && n.Version > res.Version {
+		return // Schedule continues with the newer version.
+	}
+
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
@@ -114,9 +118,13 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 			p.stores.RefreshAncestors(p.Ctx, &writer, path)
 		}
 
-		seen, err = p.lookUp(path, res)
-		if err != nil {
-			return err
+		if n.Unpublished && p.stores.JustListed(path.Parent()) {
+			seen = &ufs.Entry{} // The condition of the commit finds a rival.
+		} else {
+			seen, err = p.lookUp(path, res)
+			if err != nil {
+				return err
+			}
 		}
 	}
 

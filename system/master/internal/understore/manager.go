@@ -31,7 +31,6 @@ type Manager struct {
 	*leadership.Epoch
 	Syncer *metasync.Syncer
 
-	bursts    bursts
 	demand    *demand
 	walks     walks
 	activity  mountActivities

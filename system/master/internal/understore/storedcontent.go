@@ -8,12 +8,6 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 )
 
-// AwaitsContent reports whether n is an empty file that has never reached the under store. A FUSE
-// mount creates every file like that, and then overwrites it.
-func AwaitsContent(n *inodestore.Inode) bool {
-	return n.Type == dfs.TypeFile && n.Unpublished && n.Version == 1 && n.Length == 0
-}
-
 // LoadStoredContent replaces the content of the unpersisted file n with whatever the under
 // store has at its location. The caller holds lock on the file's path.
 func (m *Manager) LoadStoredContent(

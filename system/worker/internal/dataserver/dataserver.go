@@ -66,6 +66,7 @@ type Server struct {
 	planner  *plan.Planner
 	traces   traces
 	traffic  traffic
+	staged   stagedVersions
 
 	// Gate admits the reads and writes.
 	Gate *overload.Gate

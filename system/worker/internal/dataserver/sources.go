@@ -12,7 +12,7 @@ import (
 
 // writeSource appends a range of another object, or zeros, to the write's object. It returns Stale
 // if the source has changed, unless the range is served from this worker's cache.
-func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
+func (u *incomingWrite) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 	source := m.Source
 	if u.ufs == nil || len(m.Data) > 0 || m.Offset != u.next || source.Offset < 0 || source.Length < 0 ||
 		source.Length > maxObjectBytes-u.next {
@@ -56,7 +56,7 @@ func (u *upload) writeSource(ctx context.Context, m *proto.WriteRequest) error {
 }
 
 // stopCaching discards what the write has cached. The client has the file fetched afterwards.
-func (u *upload) stopCaching() {
+func (u *incomingWrite) stopCaching() {
 	if u.cache != nil {
 		u.cache.Abort()
 		u.cache = nil
@@ -68,7 +68,7 @@ func (u *upload) stopCaching() {
 type cachingWriter struct {
 	ufs.Writer
 	ctx    context.Context
-	u      *upload
+	u      *incomingWrite
 	source *proto.FileRef // nil for zeros
 	offset int64          // in the new file
 }

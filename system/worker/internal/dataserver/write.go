@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
@@ -73,10 +74,15 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		}
 
 		received := u.received
-		if page.Source != nil {
-			err = u.writeSource(ctx, page.WriteRequest)
-		} else if len(page.Data) > 0 {
-			err = u.writeChunk(ctx, page.WriteRequest)
+		switch {
+		case page.CloseStagingFile:
+			err = u.releaseStaged(stream)
+		case page.Length > 0:
+			err = u.writeStaged(page.WriteRequest)
+		case page.Source != nil:
+			u.sums, err = nil, u.writeSource(ctx, page.WriteRequest)
+		case len(page.Data) > 0:
+			u.sums, err = nil, u.writeChunk(ctx, page.WriteRequest)
 		}
 
 		if err != nil {
@@ -98,33 +104,37 @@ func recvError(err error, name string) error {
 		"the stream ended before its last message, so the write was discarded")
 }
 
-// upload is the state of one write stream, which goes to the block store, the under store or both.
-// It is not safe for concurrent use.
+// incomingWrite is the state of one write stream, which goes to the block store, the under store or
+// both. It is not safe for concurrent use.
 //
 // A write to the under store must be contiguous. A write to the cache alone may have gaps, because
 // a client can distribute the blocks of a file across workers.
-type upload struct {
+type incomingWrite struct {
 	s        *Server
 	header   *proto.WriteHeader
+	file     dfs.FileVersion
 	name     string
-	cache    *blockstore.Writer // nil if the write has stopped caching
-	ufs      ufs.Writer         // nil unless the header has ToUfs
+	cache    *blockstore.Writer    // nil if the write has stopped caching
+	ufs      ufs.Writer            // nil unless the header has ToUfs
+	staged   disk.ScratchFile      // the header's staging file, while it is open
+	sums     *blockstore.Checksums // not nil while all data has come from that file
 	received int64
 	next     int64 // next offset expected by the under store
 }
 
 // begin validates the header and opens the writers. It opens the cache writer first, so that a
 // conflicting block size is rejected before the under store is used.
-func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload, error) {
+func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*incomingWrite, error) {
 	if header == nil || header.File == nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "write", "",
 			"the first message of a write must have a header that names the file")
 	}
 
 	file := header.File
-	u := &upload{s: s, header: header, name: file.UfsPath}
+	u := &incomingWrite{s: s, header: header, name: file.UfsPath}
+	u.file = dfs.FileVersion{Inode: dfs.InodeID(file.Inode), Version: file.Version}
 	ref := blockstore.Ref{
-		File: dfs.FileVersion{Inode: dfs.InodeID(file.Inode), Version: file.Version}, BlockSize: file.BlockSize,
+		File: u.file, BlockSize: file.BlockSize,
 		Pinned: file.Pinned, Mount: dfs.MountID(file.MountId), Name: file.UfsPath,
 	}
 	var err error
@@ -136,12 +146,15 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*upload,
 	if header.ToUfs {
 		u.ufs, err = s.create(ctx, header)
 	}
+	if err == nil && header.StagingFile != "" {
+		err = u.beginStaged(ctx)
+	}
 	if err != nil {
 		u.abort()
 		return nil, err
 	}
 
-	if u.cacheIsOptional() && s.stuckWrites.Load() > 0 { // A retry would wait for its first attempt's blocks.
+	if u.cache != nil && u.cacheIsOptional() && s.stuckWrites.Load() > 0 { // A retry would wait for its first attempt's blocks.
 		u.dropCache(s.c.Store.Stalled())
 	}
 	return u, nil
@@ -171,14 +184,18 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //
 // A cache error fails the write if the cache is the only destination, the client has disconnected
 // or the request is invalid. Otherwise the write continues without caching.
-func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
+func (u *incomingWrite) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 	if got := crc32.Checksum(m.Data, castagnoli); got != m.Crc32C {
 		return dfs.Errorf(dfs.Corrupted, "write", u.name,
 			"the chunk at %d has checksum %08x, but the client sent %08x: send it again", m.Offset, got, m.Crc32C)
 	}
-	if u.ufs == nil && !m.Cache { // The write would be acknowledged without being stored.
+	if u.ufs == nil && (!m.Cache || u.header.StagingFile != "") { // The write would be acknowledged without being stored.
 		return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
 			"the chunk at %d is for neither the cache nor the under store", m.Offset)
+	}
+
+	if m.Rewrite {
+		return u.rewrite(ctx, m)
 	}
 
 	if u.ufs != nil {
@@ -205,11 +222,29 @@ func (u *upload) writeChunk(ctx context.Context, m *proto.WriteRequest) error {
 	return nil
 }
 
+// rewrite replaces bytes that the stream has brought before.
+func (u *incomingWrite) rewrite(ctx context.Context, m *proto.WriteRequest) error {
+	if u.ufs == nil || m.Offset < 0 || m.Offset > u.next-int64(len(m.Data)) {
+		return dfs.Errorf(dfs.InvalidArgument, "rewrite", u.name,
+			"the chunk at %d is not within what was written to the under store", m.Offset)
+	}
+	if err := u.ufs.Rewrite(m.Data, m.Offset); err != nil {
+		return dfs.Wrap(err, "write", u.name)
+	}
+
+	if u.cache != nil {
+		if err := u.cache.Rewrite(ctx, m.Offset, m.Data); err != nil {
+			u.dropCache(err)
+		}
+	}
+	return nil
+}
+
 // cacheIsOptional reports whether the write can succeed without caching the data.
-func (u *upload) cacheIsOptional() bool { return u.ufs != nil }
+func (u *incomingWrite) cacheIsOptional() bool { return u.ufs != nil }
 
 // dropCache aborts the cache write and continues with the under store only.
-func (u *upload) dropCache(err error) {
+func (u *incomingWrite) dropCache(err error) {
 	u.s.c.Logger.Warn("cannot cache a write-through; continuing with the under store only", "file",
 		u.name, "error", err)
 	u.cache.Abort()
@@ -220,7 +255,7 @@ func (u *upload) dropCache(err error) {
 // stream writes to the under store, or if it is an extra replica of a write-through, whose data
 // another stream sends to the under store. FileRef.Persisted is ignored, because it describes the
 // previous version when a file is overwritten.
-func (u *upload) persisted() bool {
+func (u *incomingWrite) persisted() bool {
 	t := dfs.WriteType(u.header.WriteType)
 	return u.ufs != nil || t == dfs.WriteCacheThrough || t == dfs.WriteThrough
 }
@@ -228,7 +263,7 @@ func (u *upload) persisted() bool {
 // finish commits the cached data and prepares the data for the under store. The cache may mark the
 // data as persisted already, because no client reads this version before the leader has committed
 // it.
-func (u *upload) finish(ctx context.Context) (*proto.WriteResponse, error) {
+func (u *incomingWrite) finish(ctx context.Context) (*proto.WriteResponse, error) {
 	response := &proto.WriteResponse{Length: u.received}
 	var err error
 	if u.cache != nil {
@@ -241,13 +276,15 @@ func (u *upload) finish(ctx context.Context) (*proto.WriteResponse, error) {
 		u.dropCache(err)
 	}
 
-	f := u.header.File
 	response.Prepared, err = u.s.Prepared.Add(ctx, prepared.Write{
-		Writer: u.ufs, File: dfs.FileVersion{Inode: dfs.InodeID(f.Inode), Version: f.Version},
-		Mount: dfs.MountID(f.MountId), Length: u.received,
+		Writer: u.ufs, File: u.file, Mount: dfs.MountID(u.header.File.MountId), Length: u.received,
 	})
 	if err != nil {
 		return nil, dfs.Wrap(err, "write", u.name)
+	}
+
+	if u.header.StagingFile != "" {
+		u.s.staged.swap(u.file, u.sums)
 	}
 
 	u.ufs = nil
@@ -255,7 +292,8 @@ func (u *upload) finish(ctx context.Context) (*proto.WriteResponse, error) {
 }
 
 // abort discards what finish has not committed or handed over.
-func (u *upload) abort() {
+func (u *incomingWrite) abort() {
+	u.closeStaged()
 	if u.cache != nil {
 		u.cache.Abort()
 	}

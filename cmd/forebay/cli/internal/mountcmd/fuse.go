@@ -53,6 +53,10 @@ Writes go to a local staging directory. They are uploaded when close() or fsync(
 returns, and usually within 25 seconds even if the file stays open. Other mounts see them
 when they next open the file.
 
+With --write-back, close() and fsync() wait only for the cache, and the store gets the file a
+few seconds later. That suits logs that are closed often. If the cache's disk is lost before
+then, so are those writes. Unmounting a STORE waits for the uploads.
+
 File locks (flock, fcntl) apply across all mounts and cost about 20 µs each. If only this
 mount uses a database, --local-locks leaves locking to the kernel, which is faster.
 
@@ -102,6 +106,7 @@ func Command(
 	background := false
 	soft := false
 	protect := false
+	writeBack := false
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use: "mount [STORE] POINT", Short: "Mount a store or the namespace as a local file system (FUSE)",
@@ -141,6 +146,13 @@ func Command(
 			o.NoPassthrough = passthrough == "off"
 			if err := store.parse(cmd, args); err != nil {
 				return err
+			}
+
+			if writeBack {
+				flag := config.Flag{Name: "--write-back", Value: dfs.WriteAsyncThrough.String()}
+				if _, err := conf.Load(map[string]config.Flag{"client.writetype": flag}); err != nil {
+					return err
+				}
 			}
 
 			point := args[len(args)-1]
@@ -215,6 +227,8 @@ func Command(
 	f.StringVar(&metadataSize, "metadata-size", "",
 		"maximum `size` of the memory for known files, about 400 bytes each (default 1GiB)")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
+	f.BoolVar(&writeBack, "write-back", false,
+		"let close and fsync return once the cache has the file, and upload it afterwards (ASYNC_THROUGH)")
 	f.BoolVar(&soft, "soft", false, "while no master responds, fail requests after client.timeout instead of waiting")
 	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
 	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
