@@ -16,6 +16,7 @@ func TestResumed(t *testing.T) {
 		"files": {run: filesSurvive}, "directories": {run: directoriesSurvive}, "locks": {run: locksEnd},
 		"stuck":         {run: killedInNotify},
 		"invalid state": {run: remounted}, "storm": {run: killedAtWork}, "large writes": {run: killedInCopy},
+		"new files":         {daemonConfig{StagingBytes: 4 * mib}, newFilesEnd},
 		"versions":          {run: versionsStay},
 		"dataset":           {daemonConfig{Profile: Dataset}, versionsStay},
 		"passthrough":       {daemonConfig{Passthrough: true}, passthroughSurvives},

@@ -50,6 +50,7 @@ type daemonConfig struct {
 	Passthrough    bool
 	ShortTTL       bool // the kernel caches nothing without a lease
 	Timeout        time.Duration
+	StagingBytes   int64
 }
 
 func init() {
@@ -104,6 +105,7 @@ func (p daemonConfig) serve(link *supervisor.Link) error {
 	}
 
 	o := Options{Supervisor: link, Root: p.Root, Profile: p.Profile, StagingDir: p.Staging, Log: slog.Default()}
+	o.StagingBytes = p.StagingBytes
 	if p.ShortTTL {
 		o.ttl = time.Nanosecond // With noTTL, names would not be cached even under a lease.
 	}
@@ -343,6 +345,23 @@ func locksEnd(m *supervisedMount) {
 	writeString(t, free, "new")
 	ok(t, free.Close())
 	m.checkCluster("free", "new")
+}
+
+// newFilesEnd checks that a new file that has dropped staged bytes is removed after a crash, and
+// that one that stays empty is still persisted.
+func newFilesEnd(m *supervisedMount) {
+	t := m.T
+	empty, large := openRW(t, m.at("empty"), os.O_CREATE), openRW(t, m.at("large"), os.O_CREATE|os.O_TRUNC)
+	writeAt(t, large, randomBytes(1, 6*mib), 0)
+	m.kill()
+	wantErr(t, "close", large.Close(), unix.EIO)
+	ok(t, empty.Close())
+
+	testenv.Until(t, "one file is removed, and the other queued", func() bool {
+		_, gone := os.Stat(m.at("large"))
+		s, err := m.c.Stat(t.Context(), string(m.Root.Join("empty")))
+		return os.IsNotExist(gone) && err == nil && s.Persist != dfs.NotPersisted
+	})
 }
 
 // killedInNotify checks that the mount recovers if the killed daemon cannot exit, because one of

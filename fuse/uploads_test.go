@@ -5,12 +5,15 @@ package fuse
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
@@ -82,6 +85,44 @@ func TestStagingFileIsCached(t *testing.T) {
 	ok(t, file.Close())
 	copy(want, "patch")
 	f.checkObject(t, "model", want)
+}
+
+// TestRemovedFileIsNotHandedOver checks that a removed file keeps the only copy of its content.
+func TestRemovedFileIsNotHandedOver(t *testing.T) {
+	f := newBucketFixture(t, Options{StagingDir: t.TempDir()})
+	want := randomBytes(1, 9*mib)
+	file := openRW(t, f.one.point+"/s3/scratch", os.O_CREATE)
+	writeAt(t, file, want, 0)
+	duplicate, err := syscall.Dup(int(file.Fd()))
+	ok(t, err, file.Sync(), os.Remove(file.Name()), syscall.Close(duplicate))
+
+	ok(t, unix.Fadvise(int(file.Fd()), 0, 0, unix.FADV_DONTNEED))
+	if got, err := io.ReadAll(file); !bytes.Equal(got, want) {
+		t.Errorf("read %d of %d bytes: %v", len(got), len(want), err)
+	}
+}
+
+// TestRenameOfPendingFileKeepsObject checks that a bucket has the old or the new content while a
+// file is replaced by renames, and neither after its removal.
+func TestRenameOfPendingFileKeepsObject(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	ctx := t.Context()
+	replace := func(content string) {
+		ok(t, f.c.WriteFile(ctx, "/s3/tmp", []byte(content), client.WithWriteType(dfs.WriteAsyncThrough)),
+			f.c.Rename(ctx, "/s3/tmp", "/s3/last"))
+		if _, found := f.Get("last"); !found {
+			t.Errorf("after the rename of %q, the bucket has no version", content)
+		}
+	}
+
+	ok(t, f.c.WriteFile(ctx, "/s3/last", []byte("first")))
+	replace("second")
+	replace("third")
+	testenv.Until(t, "the last version is uploaded", func() bool { got, _ := f.Get("last"); return got == "third" })
+
+	replace("fourth")
+	ok(t, f.c.Remove(ctx, "/s3/last", client.RemoveOptions{}))
+	f.checkAbsent(t, "last")
 }
 
 // TestPatchedHeaders writes archives as ZIP writers do, which patch each member's header once its
@@ -182,6 +223,15 @@ func TestDroppedBytes(t *testing.T) {
 		ok(t, file.Close())
 		f.checkObject(t, "patched", append([]byte("header"), want[6:]...))
 
+		// A stream that has not come far follows a rename, and may drop bytes afterwards.
+		file = openRW(t, f.one.point+"/s3/early", os.O_CREATE|os.O_TRUNC)
+		writeAt(t, file, want[:8*mib], 0)
+		ok(t, os.Rename(file.Name(), f.one.point+"/s3/renamed"))
+		writeAt(t, file, want[8*mib:], 8*mib)
+		writeFile(t, f.one.point+"/s3/other", "There is room for other files.")
+		ok(t, file.Close())
+		f.checkObject(t, "renamed", want)
+
 		file = begin("lost")
 		f.Fail(func(*http.Request) *s3fake.Failure { return &s3fake.Failure{Status: 403, Code: "AccessDenied"} })
 		wantErr(t, "fsync", file.Sync(), syscall.EIO)
@@ -222,6 +272,18 @@ func TestNewFileIsUploadedAfterItsLastClose(t *testing.T) {
 	ok(t, err)
 	ok(t, f.c.WriteFile(t.Context(), "/s3/shared", []byte("x"), client.WithIfVersion(shared.File()),
 		client.WithoutTakeover()))
+
+	// Nor does its end revoke another client's write.
+	file = openRW(t, f.one.point+"/s3/taken", os.O_CREATE)
+	w, err := f.c.Create(t.Context(), "/s3/taken", client.WithOverwrite())
+	ok(t, err, file.Close())
+	testenv.Until(t, "the file is released", func() bool {
+		s, err := f.c.Stat(t.Context(), "/s3/taken")
+		return err == nil && s.Persist != dfs.NotPersisted
+	})
+	_, err = w.Write([]byte("x"))
+	ok(t, w.CloseWithError(err))
+	f.checkObject(t, "taken", []byte("x"))
 }
 
 // TestTreeCostsOneRequestPerEntry checks that names in new directories are not looked up.

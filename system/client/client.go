@@ -181,6 +181,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 	return &Client{
 		p: parts.Parts{
 			View: view, Data: data, Cache: cache, Snapshots: snapshots.New(data), Locks: new(parts.Lazy),
+			WriteType: cfg.WriteType,
 		},
 		defaults: &options{
 			ReadType: cfg.ReadType, WriteType: cfg.WriteType, BlockSize: cfg.BlockSizeBytes,

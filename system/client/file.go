@@ -195,12 +195,6 @@ func (w *Writer) CloseStagingFile() error { return w.w.CloseStagingFile() }
 // there afterwards.
 func (w *Writer) HandOver(ctx context.Context, path string) error { return w.w.HandOver(ctx, path) }
 
-// KeepEmpty ends a write from fuseclient.Client.Create that has no data. The file then reaches the
-// under store as after CreateEmpty. It returns Stale if the write is no longer open.
-//
-// Unstable: for Forebay's own packages.
-func (w *Writer) KeepEmpty(ctx context.Context) error { return w.w.KeepEmpty(ctx) }
-
 // Close waits until the data is stored as the write type requires, and makes the new version
 // visible. If it fails, the version is discarded, unless the outcome is unknown. Further calls
 // return the same result.

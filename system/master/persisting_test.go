@@ -181,20 +181,37 @@ func TestPersistNewerVersion(t *testing.T) {
 // TestPersistBusyFile checks that a file which changes faster than it can be uploaded still reaches
 // the store, and that its writer is not held up for long if it cannot.
 func TestPersistBusyFile(t *testing.T) {
+	t.Run("overwritten", func(t *testing.T) {
+		testPersistBusyFile(t, func(r *rig) {
+			over := opCreate("/m/f", dfs.WriteAsyncThrough)
+			over.GetCreateFile().Overwrite = true
+			over.GetCreateFile().IfInode = r.must(opStat("/m/f")).Status.Id
+			r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 4, "w1"))
+		})
+	})
+
+	t.Run("replaced", func(t *testing.T) {
+		testPersistBusyFile(t, func(r *rig) {
+			r.writeAsync("/m/tmp", "w1", 4)
+			r.must(opRename("/m/tmp", "/m/f"))
+		})
+	})
+}
+
+func testPersistBusyFile(t *testing.T, change func(*rig)) {
 	onVirtualTime(t, func(r *rig) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.registerWorker("w1", nil)
 		r.writeAsync("/m/f", "w1", 4)
-		id := r.must(opStat("/m/f")).Status.Id
 
 		var uploads, done atomic.Bool
 		defer done.Store(true)
 
 		r.h.Go("worker", func() {
 			for results := []*proto.PersistResult(nil); !done.Load(); r.sleep(time.Second) {
-				commands := r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: results}).Commands
+				response := r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: results})
 				results = nil
-				for _, c := range commands {
+				for _, c := range response.Commands {
 					if c.Action == proto.WorkerCommand_PERSIST && uploads.Load() {
 						results = append(results, r.runPersist(c, "data")...)
 					}
@@ -204,16 +221,15 @@ func TestPersistBusyFile(t *testing.T) {
 
 		for _, working := range []bool{false, true} {
 			uploads.Store(working)
-			changes := 0
+			changes, stored := 0, false
 			for end := r.h.Now().Add(45 * time.Second); r.h.Now().Before(end); changes++ {
-				over := opCreate("/m/f", dfs.WriteAsyncThrough)
-				over.GetCreateFile().Overwrite = true
-				over.GetCreateFile().IfInode = id
-				r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 4, "w1"))
+				change(r)
 				r.sleep(100 * time.Millisecond)
+				_, found := r.stored("f")
+				stored = stored || found
 			}
 
-			if _, stored := r.stored("f"); stored != working || changes < 350 {
+			if stored != working || changes < 350 {
 				t.Errorf("with uploads %t: the file is stored: %t, after %d changes", working, stored, changes)
 			}
 		}

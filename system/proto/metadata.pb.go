@@ -4944,10 +4944,12 @@ func (x *CompleteFile) GetXattrs() map[string][]byte {
 }
 
 type AbandonFile struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Inode         uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	KeepEmpty     bool                   `protobuf:"varint,3,opt,name=keep_empty,json=keepEmpty,proto3" json:"keep_empty,omitempty"` // after CreateFile.readable: the file is meant to be empty, so persist it
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Inode   uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	// After CreateFile.readable: the file is meant to be empty, so persist it unless it has been
+	// written. The caller's write need not be open any longer.
+	KeepEmpty     bool `protobuf:"varint,3,opt,name=keep_empty,json=keepEmpty,proto3" json:"keep_empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

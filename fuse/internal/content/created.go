@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -42,38 +43,37 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, exclusive bool) {
 }
 
 // keepIfEmpty sends a file that this mount has created, and never written, on its way to the under
-// store. h is the last handle that could have written it, and changing is held.
-func (f *File) keepIfEmpty(h *Handle) {
-	o := f.open
-	if f.isDirty() || o.created != f.BaseStatus().File() || h.failed.Load() {
+// store. It has no more writers, and changing is held.
+func (f *File) keepIfEmpty(ctx context.Context) {
+	o, s := f.open, f.BaseStatus()
+	if f.isDirty() || o.created != s.File() || o.writeFailed {
 		return
 	}
 
 	o.created = dfs.FileVersion{}
-	if o.draft != nil && o.draft.flusher.KeepEmpty(context.Background()) {
-		return
+	if o.draft != nil {
+		o.draft.flusher.Forget()
 	}
-	if err := h.markUnwrittenDirty(); err != nil {
-		f.env.Log.Warn("cannot upload an empty file", "file", f.name(), "error", err)
+	if err := fuseclient.For(f.env.Client).KeepEmpty(ctx, s); err != nil {
+		f.env.Log.Warn("cannot have an empty file uploaded", "file", f.name(), "error", err)
 	}
 }
 
 // Sync is like Flush, but also uploads a file that was created and never written.
 func (h *Handle) Sync() error {
-	h.file.lock()
-	err := h.markUnwrittenDirty()
-	h.file.unlock()
-
-	if err != nil {
+	if err := h.markUnwrittenDirty(); err != nil {
 		return err
 	}
 	return h.Flush()
 }
 
 // markUnwrittenDirty makes the next flush upload the file, if it has never been written. It records
-// no change, so that flush cannot undo another client's write. changing is held.
+// no change, so that flush cannot undo another client's write.
 func (h *Handle) markUnwrittenDirty() error {
 	f := h.file
+	f.lock()
+	defer f.unlock()
+
 	own := f.BaseStatus()
 	if f.open == nil || f.isDirty() || !isUnwritten(own) {
 		return nil
@@ -117,6 +117,13 @@ func (f *File) removeIfUnwritten() {
 	f.update(func() { f.withdrawn = len(f.handles) == 1 })
 	if !f.withdrawn {
 		return
+	}
+
+	// A file cannot be removed on a condition while it has an open write, even a dead daemon's.
+	if !f.isDirty() {
+		if w, err := f.env.Client.Create(ctx, string(s.Path), client.WithIfVersion(o.emptied)); err == nil {
+			w.Abort()
+		}
 	}
 
 	err = f.env.Client.Remove(ctx, string(s.Path), client.RemoveOptions{CacheOnly: true, Only: o.emptied})

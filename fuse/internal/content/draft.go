@@ -257,22 +257,11 @@ func (f *File) setAside() {
 		}
 	}
 
-	name := f.name()
-	saved := name
-	o.created = dfs.FileVersion{} // The file is not meant to be empty.
-	if _, gaps := d.copy.Layout(); gaps.HasRemote() {
-		saved = "partial-" + name
-		f.env.Log.Error("the preserved copy of a file has zeros in the ranges that were not changed", "file", name,
-			"ranges", gaps)
-	}
-
-	path, err := d.copy.Preserve(f.BaseStatus().ID, saved)
-	if path != "" {
-		f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally", "file", name,
-			"at", path)
-	}
-	if err != nil {
-		f.env.Log.Error("cannot durably preserve changes that did not reach the cluster", "file", name, "error", err)
+	o.writeFailed = true
+	if d.copy.Dropped() > 0 {
+		f.env.Log.Error("a file that exceeded the staging space did not reach the cluster", "file", f.name())
+	} else {
+		f.preserve(d.copy)
 	}
 
 	f.update(func() {
@@ -283,4 +272,24 @@ func (f *File) setAside() {
 		f.markPagesOutdatedLocked(0, before, old)
 	})
 	d.discard()
+}
+
+// preserve leaves a copy of the file in the staging directory, and logs where.
+func (f *File) preserve(copy *staging.Copy) {
+	name := f.name()
+	saved := name
+	if _, gaps := copy.Layout(); gaps.HasRemote() {
+		saved = "partial-" + name
+		f.env.Log.Error("the preserved copy of a file has zeros in the ranges that were not changed", "file", name,
+			"ranges", gaps)
+	}
+
+	path, err := copy.Preserve(f.BaseStatus().ID, saved)
+	if path != "" {
+		f.env.Log.Error("changes to a file did not reach the cluster and were preserved locally", "file", name,
+			"at", path)
+	}
+	if err != nil {
+		f.env.Log.Error("cannot durably preserve changes that did not reach the cluster", "file", name, "error", err)
+	}
 }

@@ -109,8 +109,8 @@ func (e *Env) Close() {
 
 	for _, f := range e.ActiveFiles() {
 		f.lock()
-		if f.open != nil && f.open.draft != nil && !f.isDirty() { // The kernel may have dropped its RELEASE.
-			f.open.draft.flusher.KeepEmpty(ctx)
+		if f.open != nil { // The kernel may have dropped its RELEASE.
+			f.keepIfEmpty(ctx)
 		}
 		f.releaseBacking()
 		f.unlock()

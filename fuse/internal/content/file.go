@@ -54,9 +54,10 @@ type openFile struct {
 	lastPart appendPart      // guarded by mu
 
 	// File.changing guards these fields.
-	created    dfs.FileVersion // what this mount has created the file as, until that is dealt with
-	emptied    dfs.FileVersion // the same, if it did so with O_TRUNC or O_EXCL
-	lastAppend appendResult
+	created     dfs.FileVersion // what this mount has created the file as, until that is dealt with
+	emptied     dfs.FileVersion // the same, if it did so with O_TRUNC or O_EXCL
+	writeFailed bool            // some data was refused or lost
+	lastAppend  appendResult
 	// flushedLength is the length after the last flush.
 	flushedLength int64
 }
@@ -285,7 +286,7 @@ func (f *File) release(h *Handle) {
 	defer f.unlock()
 
 	if !f.hasHandle(func(other *Handle) bool { return other != h && other.writable }) {
-		f.keepIfEmpty(h)
+		f.keepIfEmpty(context.Background())
 		if err := f.flush(); err != nil {
 			f.env.Log.Warn("cannot flush a closed file", "file", f.name(), "error", err)
 		}
@@ -295,7 +296,7 @@ func (f *File) release(h *Handle) {
 	if f.removeHandle(h) {
 		return
 	}
-	if h.failed.Load() || (f.isDirty() && f.open.draft.copy.Length() > 0) {
+	if f.open.writeFailed || (f.isDirty() && f.open.draft.copy.Length() > 0) {
 		f.removeIfUnwritten()
 	}
 	if f.isDirty() {

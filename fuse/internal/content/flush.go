@@ -84,6 +84,9 @@ func (f *File) handOver() {
 	if d == nil || d.uncached == nil {
 		return
 	}
+	if _, removed := f.open.locator.Place(); removed { // Only the copy has the file now.
+		return
+	}
 
 	w := d.uncached
 	old, err := f.emptyCopy()
@@ -93,7 +96,8 @@ func (f *File) handOver() {
 
 	old.HandOver(w.Status().File(), func(path string) {
 		if err := w.HandOver(context.Background(), path); err != nil {
-			f.env.Log.Info("a file that was written is not cached until it is read", "file", w.Status().Path, "reason", err)
+			f.env.Log.Info("a written file is not cached until it is read", "file", w.Status().Path,
+				"reason", err)
 		}
 	})
 }
@@ -140,7 +144,7 @@ func (f *File) finishUpload() error {
 	f.lock()
 	defer f.unlock()
 
-	if !f.isDirty() || !(f.open.draft.flusher.IsBoundToPath() || f.open.draft.copy.Dropped() > 0) {
+	if !f.isDirty() || !f.open.draft.flusher.IsBoundToPath(f.pending()) {
 		return nil
 	}
 	return f.flush()
@@ -157,6 +161,9 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 	old := o.base
 	d.changes, d.refusal = merge.Changes{}, nil
 	o.flushedLength = d.copy.Length()
+	if d.streamed { // Its pause has ended.
+		d.flushAt = time.Time{}
+	}
 
 	f.update(func() {
 		d.dirty = false

@@ -66,10 +66,20 @@ func (f *File) readOnce(p []byte, offset int64) (int, *version.Reader, error) {
 
 	defer content.Copy.Release()
 	n, err := content.ReadAt(p, offset)
+	if content.Copy != nil && f.hasLeft(base) { // The flush may have turned dropped bytes into the new base's.
+		return f.readOnce(p, offset)
+	}
 	if errors.Is(err, io.EOF) {
 		err = nil
 	}
 	return n, base, err
+}
+
+// hasLeft reports whether the open file has another base by now.
+func (f *File) hasLeft(base *version.Reader) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.open != nil && f.open.base != base
 }
 
 // replaceBase is called when the version that base reads is gone, or lacks dropped bytes. It

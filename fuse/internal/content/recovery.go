@@ -224,7 +224,7 @@ func (r *restorer) restoreOpenFile(f *File, rec *record) {
 	if copy == nil { // It is missing, or was set aside just before the crash.
 		r.dataLost[f] = err != nil || dirty
 		if r.dataLost[f] {
-			f.pages.stale, o.created = true, dfs.FileVersion{}
+			f.pages.stale, o.writeFailed = true, true
 		}
 		return
 	}

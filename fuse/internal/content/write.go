@@ -263,8 +263,10 @@ func (h *Handle) writeCopy(d *draft, p []byte, offset int64, record func()) erro
 
 // spillingIfFull calls write. If the staging space is full, it makes room and calls write again.
 // changing is held.
-func (f *File) spillingIfFull(write func() error) error {
-	err := write()
+func (f *File) spillingIfFull(write func() error) (err error) {
+	defer func() { f.open.writeFailed = f.open.writeFailed || err != nil }()
+
+	err = write()
 	if !dfs.IsKind(err, dfs.NoSpace) || f.open.draft == nil {
 		return err
 	}
@@ -282,11 +284,14 @@ func (f *File) spill() (bool, error) {
 	// space, or of a full disk.
 	const minShare, minDiskBytes = 16, 256 << 20
 	o, dir := f.open, f.env.Staging
-	if dropped, err := f.dropUploaded(); dropped || err != nil {
-		return dropped, err
+	if o.draft.copy.Dropped() > 0 {
+		return f.dropUploaded()
 	}
 	if o.draft.copy.StoredBytes() <= min(dir.Limit, max(dir.Limit-dir.Free(), minDiskBytes))/minShare {
 		return false, nil
+	}
+	if dropped, err := f.dropUploaded(); dropped || err != nil {
+		return dropped, err
 	}
 
 	if err := f.flush(); err != nil {
@@ -329,8 +334,8 @@ func (h *Handle) Allocate(start, end int64, zero, keepSize bool) error {
 	f.lockForWrite()
 	defer f.unlock()
 
-	if zero && f.isDirty() && f.open.draft.copy.Dropped() > 0 { // The upload could not start again.
-		if err := f.flush(); err != nil {
+	if zero {
+		if err := f.flushIfDropped(0); err != nil { // The upload could not start again.
 			return err
 		}
 	}
@@ -431,8 +436,8 @@ func (h *Handle) TruncateAfter(length int64, current *dfs.FileStatus) error {
 		}
 	}
 
-	if length > 0 && f.isDirty() && f.open.draft.copy.Dropped() > 0 && length < f.open.draft.copy.Length() {
-		if err := f.flush(); err != nil { // The upload could not start again.
+	if length > 0 {
+		if err := f.flushIfDropped(length); err != nil {
 			return err
 		}
 	}

@@ -86,12 +86,8 @@ func (fl *Flusher) takeOpened() (u *upload) {
 	return u
 }
 
-// KeepEmpty has a new file that was never written persisted in the background. It reports whether
-// it could, which it cannot if the write from Created has ended.
-func (fl *Flusher) KeepEmpty(ctx context.Context) bool {
-	u := fl.takeOpened()
-	return u != nil && u.KeepEmpty(ctx) == nil
-}
+// Forget gives up the write from Created, which the caller ends in another way.
+func (fl *Flusher) Forget() { fl.opened = nil }
 
 // Flush publishes the changes of file. It returns nil and no error if this mount has removed the
 // file, and Stale if another client has, or if the changes conflict with another client's. It
@@ -325,7 +321,7 @@ func Create(
 	}
 
 	length, gaps := copy.Layout()
-	u := &upload{Writer: w, path: path}
+	u := &upload{Writer: w, path: path, keepsCopy: true}
 	if err := w.CloseWithError(u.send(ctx, layout{copy: copy, gaps: gaps}, length)); err != nil {
 		return nil, err
 	}

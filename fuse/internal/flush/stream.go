@@ -65,10 +65,20 @@ func (fl *Flusher) liveStream() *stream {
 	return fl.stream
 }
 
-// IsBoundToPath reports whether a stream has begun an upload in parts, which no rename can move.
-func (fl *Flusher) IsBoundToPath() bool {
+// IsBoundToPath reports whether a stream has uploaded too much to start again after a rename.
+func (fl *Flusher) IsBoundToPath(p Pending) bool {
 	s := fl.liveStream()
-	return s != nil && s.end > rewriteBytes
+	return s != nil && (s.end > rewriteBytes || p.Copy.Dropped() > 0)
+}
+
+// cancelIfRenamed cancels a stream that goes to a former path of the file, if it can start again.
+func (fl *Flusher) cancelIfRenamed(p Pending) {
+	if s := fl.liveStream(); s != nil && p.Copy.Dropped() == 0 {
+		if place, _ := fl.Locator.Place(); place.Path != s.path {
+			s.cancel()
+			fl.progress.streams-- // It has not failed.
+		}
+	}
 }
 
 // AboutToTruncate must be called before the copy loses or zeros its bytes from offset on.
@@ -77,7 +87,8 @@ func (fl *Flusher) AboutToTruncate(offset int64) {
 		s.cancel()
 	}
 	if offset < fl.progress.end {
-		fl.progress = progress{start: offset, end: offset, streams: fl.progress.streams}
+		fl.progress.start, fl.progress.end = offset, offset
+		fl.progress.patchedAt = min(fl.progress.patchedAt, offset)
 	}
 }
 
@@ -132,6 +143,7 @@ func (fl *Flusher) Wrote(p Pending, start, end int64) bool {
 		return false
 	}
 
+	fl.cancelIfRenamed(p)
 	if fl.liveStream() == nil && run.streams < maxStreams {
 		fl.startStream(p)
 	}
@@ -146,8 +158,7 @@ func (fl *Flusher) Wrote(p Pending, start, end int64) bool {
 }
 
 // Drain waits until a worker has taken the sequential writes, and returns where they end. The copy
-// may then drop those bytes. It returns 0 if the writes do not only move forward in a
-// new file, or if
+// may then drop those bytes. It returns 0 unless the writes only move forward in a new file, or if
 // another client's write is in the way.
 func (fl *Flusher) Drain(ctx context.Context, p Pending) (int64, error) {
 	run, ch := fl.progress, p.Changes
@@ -156,6 +167,7 @@ func (fl *Flusher) Drain(ctx context.Context, p Pending) (int64, error) {
 		return 0, nil
 	}
 
+	fl.cancelIfRenamed(p)
 	if fl.liveStream() == nil {
 		fl.startStream(p)
 	}
@@ -329,10 +341,16 @@ func (fl *Flusher) takeStream(ctx context.Context, p Pending) (u *upload, releas
 		s.cancel()
 	}
 
-	// The upload goes to the path with which it began, which may now belong to another file.
-	if current, err := p.Base.Current(ctx); err != nil || current.Path != s.path || s.ctx.Err() != nil {
+	// The upload goes to the path with which it began, which may now belong to another file. If it
+	// cannot start again, leave that to the commit.
+	if p.Copy.Dropped() == 0 {
+		if current, err := p.Base.Current(ctx); err != nil || current.Path != s.path {
+			s.cancel()
+		}
+	}
+	if s.ctx.Err() != nil {
 		release()
-		return nil, s.cancel, err
+		return nil, s.cancel, nil
 	}
 
 	s.upload.patched = s.takePatched(s.end)

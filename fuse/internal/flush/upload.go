@@ -22,6 +22,7 @@ type upload struct {
 	// transferAll makes all data pass through the mount, for an under store that has failed to copy
 	// some by itself.
 	transferAll bool
+	keepsCopy   bool    // no worker may take the staging file
 	copied      bool    // the under store was asked to copy data
 	rewritten   bool    // some bytes were sent again
 	patched     []int64 // see stream.patched
@@ -44,7 +45,7 @@ func layoutOf(p Pending) layout {
 func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 	gaps, unchanged := l.gaps.Within(u.Length(), end), l.unchanged.Within(u.Length(), end)
 
-	large := max(end, l.copy.Length()) >= streamStepBytes
+	large := max(end, l.copy.Length()) >= streamStepBytes && !u.keepsCopy
 	if u.Length() == 0 && end > 0 && large && len(gaps) == 0 && !l.gaps.HasRemote() && len(l.unchanged) == 0 {
 		u.UseStagingFile(l.copy.Path())
 	}

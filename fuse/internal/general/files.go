@@ -35,7 +35,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	}
 	defer func() {
 		if w != nil { // The open has failed, but the file exists.
-			_ = w.KeepEmpty(context.Background())
+			_ = fuseclient.For(c).KeepEmpty(context.Background(), s)
 		}
 	}()
 

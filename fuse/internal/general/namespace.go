@@ -37,15 +37,6 @@ func (fs *FS) prepareCreate(header *fuse.InHeader, name string, mode *uint32, um
 	return path, fs.applyMinMode(mode, *mode&syscall.S_IFMT == syscall.S_IFDIR)
 }
 
-func (fs *FS) createEmpty(header *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
-	c := fs.Callers.Client(header.Caller)
-	s, err := c.CreateEmpty(context.Background(), string(path), client.WithMode(mode&0o7777))
-	if err == nil {
-		return s, nil
-	}
-	return alreadyCreated(c, header, path, err, isEmptyFile(mode))
-}
-
 // isEmptyFile returns a test for a file that has just been created with the given mode.
 func isEmptyFile(mode uint32) func(*dfs.FileStatus) bool {
 	return func(s *dfs.FileStatus) bool {
@@ -92,12 +83,15 @@ func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.
 	}
 
 	var s *dfs.FileStatus
+	c := fs.Callers.Client(in.Caller)
 	generation := fs.Inodes.Generation()
 
 	if fileType := in.Mode & syscall.S_IFMT; fileType == syscall.S_IFREG {
-		s, err = fs.createEmpty(&in.InHeader, path, in.Mode)
+		s, err = c.CreateEmpty(context.Background(), string(path), client.WithMode(in.Mode&0o7777))
+		if err != nil {
+			s, err = alreadyCreated(c, &in.InHeader, path, err, isEmptyFile(in.Mode))
+		}
 	} else {
-		c := fs.Callers.Client(in.Caller)
 		special := metadata.FormatSpecial(fileType, uint64(in.Rdev))
 		err = fuseclient.For(c).Special(context.Background(), path, special, client.WithMode(in.Mode&0o7777))
 		s, err = alreadyCreated(c, &in.InHeader, path, err, func(s *dfs.FileStatus) bool {

@@ -147,10 +147,10 @@ func (d *Dir) Adjust(delta int64) { d.used.Add(delta) }
 // Free returns the bytes that neither copies nor unsent files use. It can be negative.
 func (d *Dir) Free() int64 { return d.Limit - d.used.Load() - d.unsent.bytes.Load() }
 
-// IsTight reports whether the disk is almost full.
+// IsTight reports whether the directory or its disk is so full that other files may soon not fit.
 func (d *Dir) IsTight() bool {
 	usage, err := d.disk.GetDiskUsage(d.Path)
-	return err == nil && usage.AvailBytes < reservedDiskBytes
+	return d.Free() < d.Limit/4 || (err == nil && usage.AvailBytes < reservedDiskBytes)
 }
 
 // Used returns the bytes in use, without those of unsent files.

@@ -53,7 +53,7 @@ func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts .
 
 // Create creates a file that all clients can open at once, and returns its status and the write of
 // its content. The file is empty, and only in the namespace, until that write is closed or
-// client.Writer.KeepEmpty is called. Any other write of the file takes over.
+// KeepEmpty is called. Any other write of the file takes over.
 func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.FileStatus, *client.Writer, error) {
 	w, err := c.client.Create(ctx, string(path), client.WithMode(mode),
 		option.Func(func(o *blockio.Options) { o.Readable = true }))
@@ -64,4 +64,10 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.F
 	empty := *w.Status()
 	empty.Version, empty.Token = 1, ""
 	return &empty, w, nil
+}
+
+// KeepEmpty ends the write of a file for which Create has returned s, in place of the Writer's
+// Close. Unless the file has been written, it then reaches the under store as after CreateEmpty.
+func (c *Client) KeepEmpty(ctx context.Context, s *dfs.FileStatus) error {
+	return c.data.KeepEmpty(ctx, s, parts.Of(c.client).WriteType)
 }

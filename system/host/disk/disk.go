@@ -74,7 +74,9 @@ type diskFile struct {
 const writePieceBytes = 128 << 10
 
 // WriteAt implements vfs.File. It writes at most writePieceBytes at a time.
-func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) { return writeInPieces(f.File, p, offset) }
+func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
+	return writeInPieces(f.File, p, offset)
+}
 
 func writeInPieces(w io.WriterAt, p []byte, offset int64) (n int, err error) {
 	for {

@@ -105,7 +105,9 @@ func openRealScratch(name string, create bool) (ScratchFile, error) {
 }
 
 // WriteAt implements io.WriterAt. It writes at most writePieceBytes at a time.
-func (f realScratch) WriteAt(p []byte, offset int64) (int, error) { return writeInPieces(f.File, p, offset) }
+func (f realScratch) WriteAt(p []byte, offset int64) (int, error) {
+	return writeInPieces(f.File, p, offset)
+}
 
 // PunchHole implements HolePuncher.
 func (f realScratch) PunchHole(offset, length int64) error { return punchHole(f.Fd(), offset, length) }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -21,6 +22,8 @@ const (
 	maxPartsInFlightBytes = 512 << 20
 	// maxRewritingBytes bounds the memory of the objects that renames are writing again.
 	maxRewritingBytes = 128 << 20
+	// abortGrace is how long an abort waits for the parts that are on their way.
+	abortGrace = 5 * time.Second
 )
 
 // Create implements ufs.Store. The store keeps no modes or owners.
@@ -394,8 +397,17 @@ func (w *writer) Abort() {
 		return
 	}
 
-	w.cancel()
 	inBackground(w.ctx, w.s.h, func(ctx context.Context) {
+		// A server may store a canceled part after the abort, so first let the parts finish.
+		grace, cancel := w.s.h.WithTimeout(ctx, abortGrace)
+		defer cancel()
+		for _, p := range w.pending {
+			if p.done != nil {
+				_ = p.done.Wait(grace)
+			}
+		}
+
+		w.cancel()
 		for _, p := range w.pending {
 			if p.done != nil {
 				_ = p.done.Wait(ctx)

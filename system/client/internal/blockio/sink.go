@@ -154,7 +154,8 @@ func (s *throughSink) write(index uint32, piece chunk) error {
 		return err
 	}
 
-	if s.w.o.WriteType == dfs.WriteCacheThrough && s.w.spliced == 0 && s.w.staged == nil { // Only the main worker gets those.
+	// Only the main worker gets sources, and ranges of a staging file.
+	if s.w.o.WriteType == dfs.WriteCacheThrough && s.w.spliced == 0 && s.w.staged == nil {
 		s.cacheElsewhere(index, piece)
 	} else if s.side != nil {
 		s.side.close()

@@ -1,7 +1,6 @@
 package blockio
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -86,8 +85,10 @@ func (u *upload) closeStagingFile() error {
 		return nil
 	}
 
-	_, err := u.response()
-	return cmp.Or[error](err, dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address, "it has not read the staging file"))
+	if _, err := u.response(); err != nil {
+		return err
+	}
+	return dfs.Errorf(dfs.Unknown, "write to worker", u.worker.Address, "it has not read the staging file")
 }
 
 // HandOver implements client.Writer.HandOver.

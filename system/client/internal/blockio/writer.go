@@ -259,7 +259,8 @@ func (w *Writer) rewritePage(through *throughSink, r io.ReaderAt, offset, end in
 	sent := w.length - int64(w.filled)
 	if end > sent {
 		from := max(offset, sent)
-		if _, err := io.ReadFull(io.NewSectionReader(r, from, end-from), w.page.Bytes()[from-sent:end-sent]); err != nil {
+		unsent := w.page.Bytes()[from-sent : end-sent]
+		if _, err := io.ReadFull(io.NewSectionReader(r, from, end-from), unsent); err != nil {
 			return err
 		}
 		end = sent
@@ -301,13 +302,12 @@ func (w *Writer) Abort() {
 	w.end(true)
 }
 
-// KeepEmpty implements client.Writer.KeepEmpty.
-func (w *Writer) KeepEmpty(ctx context.Context) error {
-	abandon := &pb.AbandonFile{Inode: w.ref.Inode, Version: w.ref.Version, KeepEmpty: true}
-	_, w.err = w.c.Mutate(ctx, "close", string(w.status.Path),
+// KeepEmpty implements fuseclient.Client.KeepEmpty.
+func (c *Client) KeepEmpty(ctx context.Context, s *dfs.FileStatus, t dfs.WriteType) error {
+	abandon := &pb.AbandonFile{Inode: uint64(s.ID), Version: s.Version + 1, KeepEmpty: t != dfs.WriteMustCache}
+	_, err := c.Mutate(ctx, "close", string(s.Path),
 		&pb.Operation{Kind: &pb.Operation_AbandonFile{AbandonFile: abandon}}, session.Batched)
-	w.end(false)
-	return w.err
+	return err
 }
 
 // commit waits until the data is stored, and then completes the file. If the worker that prepared a

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/metacache"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/client/internal/snapshots"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -19,6 +20,7 @@ type Parts struct {
 	Data      *blockio.Client
 	Cache     *metacache.Cache
 	Snapshots *snapshots.Resolver
+	WriteType dfs.WriteType // the client's default
 	// Locks holds the state of package filelock. All Clients derived from one Dial or New share it.
 	Locks *Lazy
 }

@@ -142,7 +142,8 @@ func (r *fixture) create(p dfs.Path, w dfs.WriteType) {
 		completing.Stored, length = &ufs.Entry{}, 0
 	}
 
-	out, err = r.e.Complete(ctx, completing, &proto.CompleteFile{Inode: uint64(id), Version: version, Length: length}, nil)
+	op := &proto.CompleteFile{Inode: uint64(id), Version: version, Length: length}
+	out, err = r.e.Complete(ctx, completing, op, nil)
 	r.must(err)
 	r.must(out.Proposal.Wait(ctx))
 }

@@ -373,21 +373,37 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 	var err error
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		n, open, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
-		if err != nil {
+		if op.KeepEmpty {
+			return t.keepEmpty(&r, dfs.InodeID(op.Inode), open, err == nil)
+		} else if err != nil {
 			return err
 		}
-
-		if op.KeepEmpty && isUnwritten(n) && open.writeType != dfs.WriteMustCache {
-			queued := *n
-			queued.Persist = dfs.ToBePersisted
-			t.reindex(n, &queued)
-			n = &queued
-		}
-
 		t.abandon(n, open)
 		return nil
 	})
 	return out, err
+}
+
+// keepEmpty queues a file that has never been written, and ends the caller's write if it is open.
+func (t *txn) keepEmpty(r *Request, id dfs.InodeID, open openWrite, isOpen bool) error {
+	n, err := inodeByID(t.e.view, t.e.view.Record, id)
+	if err != nil || n == nil || !isUnwritten(n) {
+		return err
+	}
+	if !isOpen && r.Identity.User != n.Owner && !r.opened(n) {
+		if err := checkAccess(r, n, permWrite, "persist", ""); err != nil {
+			return err
+		}
+	}
+
+	queued := *n
+	queued.Persist = dfs.ToBePersisted
+	t.putInode(&queued)
+	t.reindex(n, &queued)
+	if isOpen {
+		t.abandon(&queued, open)
+	}
+	return nil
 }
 
 // abandon ends the open write of n.

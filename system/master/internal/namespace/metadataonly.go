@@ -47,8 +47,9 @@ func (s *newFileSet) endPublish(id dfs.InodeID) { delete(s.publishing, id) }
 
 // neverStored reports whether it is certain that no version of n has reached the under store.
 func (s *newFileSet) neverStored(n *inodestore.Inode) bool {
-	return uint64(n.ID) >= s.firstID && !n.IsDir() && n.LastVersion == 1 && !n.Writing &&
-		n.Persist == dfs.ToBePersisted && !s.publishing[n.ID]
+	queuedOnce := n.LastVersion == 1 && !n.Writing && n.Persist == dfs.ToBePersisted
+	unwritten := yieldsToStore(n) && !n.OverwriteUnconfirmed
+	return uint64(n.ID) >= s.firstID && !n.IsDir() && (queuedOnce || unwritten) && !s.publishing[n.ID]
 }
 
 // checkMetadataOnly returns ErrNeedsStore if r is MetadataOnly and the under store may have any of

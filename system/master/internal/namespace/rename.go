@@ -88,6 +88,12 @@ func (e *Evaluator) Rename(
 		}
 
 		e.redirectPersist(&r, &moved, plan.parent, to, op.NoReplace)
+		if r.Rename != nil && r.Rename.Overwrites && moved.Persist != dfs.Persisted {
+			moved.Unpublished = false
+			moved.Replaces = replacement(to, r.Rename.Replaces)
+			moved.LastVersion = max(moved.LastVersion, 2) // See neverStored.
+		}
+
 		moved.Prunable = false
 		t.deleteInode(plan.source)
 		t.putInode(&moved)
@@ -364,6 +370,13 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 	return err
 }
 
+// MayOverwrite reports whether a rename of source over the file target, in an object store, can
+// leave target's object to be replaced by source's upload. The store then always has one of the
+// two. Their permissions must agree, because source's apply to that object meanwhile.
+func MayOverwrite(source, target *inodestore.Inode) bool {
+	return source.Type == dfs.TypeFile && source.Persist == dfs.ToBePersisted && samePermissions(source, target)
+}
+
 // unpublishedAfterMove returns the Unpublished flag for an inode that is renamed to an unused path.
 // The flag means that the under store has no version of the file at the file's path. The rename of
 // an unpersisted file sets the flag, because the file's older versions are not moved in the store.
@@ -390,6 +403,8 @@ type Rename struct {
 	DirectoryID string         `json:",omitempty"` // of the source, in a file system; see ufs.Entry
 	Replaces    string         `json:",omitempty"` // see ufs.RenameOptions
 	IfReplaces  bool           `json:",omitempty"`
+	// Overwrites is set if the target's object stays until the queued source is uploaded over it.
+	Overwrites bool `json:",omitempty"`
 	// Committed is set by the entry that renames the inode, if the under store has yet to delete
 	// the source. It describes what was copied.
 	Committed *RenamedObject `json:",omitempty"`

@@ -121,6 +121,8 @@ func (t *txn) syncChild(parent, n *inodestore.Inode, entry SyncEntry, dir dfs.Pa
 	case n.Writing && n.Version == 0:
 		return t.syncIncomplete(parent, n, entry, dir)
 	case yieldsToStore(n) && !entry.Gone:
+		// A sync does not know the configured superuser, whose file is then replaced like any
+		// user's.
 		return true, t.yieldToStore(parent, n, entry.Entry, dir, "root", onRemoved)
 	case n.MountID != 0 || (n.Persist != dfs.Persisted && !n.IsDir()):
 		return false, nil // It is a mount point, or has newer content than the store.

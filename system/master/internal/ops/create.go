@@ -18,12 +18,9 @@ func createFile(
 		op.BlockSize = c.BlockSizeBytes
 	}
 
-	if id := dfs.InodeID(op.IfInode); id != 0 && !writesThrough(op) && c.Persister.IsOverdue(id) {
-		if err := c.mayBlock(); err != nil {
+	if op.IfInode != 0 && !writesThrough(op) {
+		if err := c.awaitIfOverdue(ctx, dfs.InodeID(op.IfInode), p); err != nil {
 			return nil, err
-		}
-		if err := c.Persister.AwaitOverdue(ctx, id); err != nil {
-			return nil, dfs.Wrap(err, "wait for the upload of", string(p))
 		}
 	}
 

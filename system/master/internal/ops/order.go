@@ -65,3 +65,31 @@ func (c *call) awaitFiles(ctx context.Context, r namespace.Request, pub persiste
 	}
 	return c.Persister.AwaitFiles(ctx, pub)
 }
+
+// awaitIfOverdue gives the queued file at p time for its upload before it changes again, if it has
+// had none for long.
+func (c *call) awaitIfOverdue(ctx context.Context, id dfs.InodeID, p dfs.Path) error {
+	if !c.Persister.IsOverdue(id) {
+		return nil
+	}
+	if err := c.mayBlock(); err != nil {
+		return err
+	}
+	return dfs.Wrap(c.Persister.AwaitOverdue(ctx, id), "wait for the upload of", string(p))
+}
+
+// awaitReplaced is awaitIfOverdue for a rename of one queued file over another.
+func (c *call) awaitReplaced(ctx context.Context, from, to dfs.Path) error {
+	target, _, _, _ := c.State.Peek(to)
+	if target == nil || target.Persist != dfs.ToBePersisted {
+		return nil
+	}
+	if err := c.awaitIfOverdue(ctx, target.ID, to); err != nil {
+		return err
+	}
+
+	if source, _, _, _ := c.State.Peek(from); source != nil && source.Persist == dfs.ToBePersisted {
+		c.Persister.Succeed(target.ID, source.ID)
+	}
+	return nil
+}

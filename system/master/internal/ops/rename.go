@@ -30,6 +30,10 @@ func rename(ctx context.Context, c *call, r namespace.Request, op *proto.Rename)
 			"%q overlaps the source in the under store, through another mount: choose another target", to)
 	}
 
+	if err := c.awaitReplaced(ctx, from, to); err != nil {
+		return nil, err
+	}
+
 	onlyVersion(&r, op.Inode, op.Version)
 	r.SourceParent, r.TargetParent = dfs.InodeID(op.IfSourceParent), dfs.InodeID(op.IfTargetParent)
 	replacesUnseen := !op.NoReplace && r.Identity.Superuser(c.Superuser) // when the file is persisted
@@ -198,6 +202,7 @@ func renameLocked(
 			return nil, err
 		}
 		record.IfReplaces = r.OnlyIf != nil && target.Persist == dfs.Persisted && record.Replaces != ""
+		record.Overwrites = !at.Mount.POSIX && record.Replaces != "" && namespace.MayOverwrite(source, target)
 	}
 
 	if at.Mount.POSIX && (source.IsDir() || source.Persist == dfs.Persisted) {

@@ -208,7 +208,7 @@ func (s *storeRename) moveUnpersisted(
 		}
 	}
 
-	if !o.NoReplace {
+	if !o.NoReplace && !s.record.Overwrites {
 		if err := s.removeReplaced(ctx, at.Store, target, source.IsDir()); err != nil {
 			return err
 		}

@@ -23,6 +23,21 @@ func (p *Persister) IsOverdue(id dfs.InodeID) bool {
 	return state != nil && state.failures == 0 && p.Host.Now().Sub(state.behindSince) > overdueAfter
 }
 
+// Succeed makes the file next as overdue as the file that it is about to replace.
+func (p *Persister) Succeed(replaced, next dfs.InodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	earlier := p.attempts[replaced]
+	if earlier == nil {
+		return
+	}
+	if p.attempts[next] == nil { // Schedule fills it in.
+		p.attempts[next] = &attempt{round: p.round, firstSeen: p.Host.Now()}
+	}
+	p.attempts[next].behindSince = earlier.behindSince
+}
+
 // AwaitOverdue waits a few seconds at most for an overdue file to be persisted, or for that to
 // fail. It returns an error only if ctx ends.
 func (p *Persister) AwaitOverdue(ctx context.Context, id dfs.InodeID) error {

@@ -154,7 +154,8 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*incomin
 		return nil, err
 	}
 
-	if u.cache != nil && u.cacheIsOptional() && s.stuckWrites.Load() > 0 { // A retry would wait for its first attempt's blocks.
+	// A retry would wait for its first attempt's blocks.
+	if u.cache != nil && u.cacheIsOptional() && s.stuckWrites.Load() > 0 {
 		u.dropCache(s.c.Store.Stalled())
 	}
 	return u, nil
@@ -189,7 +190,7 @@ func (u *incomingWrite) writeChunk(ctx context.Context, m *proto.WriteRequest) e
 		return dfs.Errorf(dfs.Corrupted, "write", u.name,
 			"the chunk at %d has checksum %08x, but the client sent %08x: send it again", m.Offset, got, m.Crc32C)
 	}
-	if u.ufs == nil && (!m.Cache || u.header.StagingFile != "") { // The write would be acknowledged without being stored.
+	if u.ufs == nil && (!m.Cache || u.header.StagingFile != "") { // It would not be stored.
 		return dfs.Errorf(dfs.InvalidArgument, "write", u.name,
 			"the chunk at %d is for neither the cache nor the under store", m.Offset)
 	}
