@@ -109,6 +109,11 @@ func (w *bridgeWriter) Write(p []byte) (n int, err error) {
 	return n, err
 }
 
+func (w *bridgeWriter) Rewrite(p []byte, offset int64) (err error) {
+	w.b.do(context.Background(), func(context.Context) { err = w.Writer.Rewrite(p, offset) })
+	return err
+}
+
 func (w *bridgeWriter) Prepare(ctx context.Context) (fingerprint string, err error) {
 	w.b.do(ctx, func(ctx context.Context) { fingerprint, err = w.Writer.Prepare(ctx) })
 	return fingerprint, err
