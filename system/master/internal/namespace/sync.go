@@ -27,9 +27,9 @@ type SyncEntry struct {
 // waits until that is applied, and returns the number of changed inodes. loaded marks dir as
 // completely listed. The caller holds lock. onRemoved may be nil.
 //
-// Unpersisted files are never changed. New content in the store revokes an open write of its file,
-// which would otherwise hide that content. dir is created if it is missing, and
-// NotDirectory is returned if it is a file. No permissions are checked.
+// An unpersisted file is changed only if it has never had content. New content in the store revokes
+// an open write of its file, which would otherwise hide that content. dir is created if it is
+// missing, and NotDirectory is returned if it is a file. No permissions are checked.
 func (e *Evaluator) SyncChildren(
 	ctx context.Context, lock *PathLock, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed,
 ) (int, error) {
