@@ -337,17 +337,17 @@ func (m *Mounted) resume() error {
 	return nil
 }
 
-// outageLogInterval is how often a mount checks for an outage of the masters, in order to log it.
+// outageLogInterval is how often a mount checks for an outage, in order to log it.
 const outageLogInterval = 5 * time.Second
 
-// watchMasters logs outages of the masters, and keeps the worker list ready for one, until the
-// kernel ends the connection. Requests must then stop waiting for the masters, or the daemon could
-// not exit.
-func (m *Mounted) watchMasters() {
+// watchOutages logs outages of the masters and the under stores, and keeps the worker list ready
+// for one, until the kernel ends the connection. Requests must then stop waiting, or the daemon
+// could not exit.
+func (m *Mounted) watchOutages() {
 	c := fuseclient.For(m.client)
-	defer c.WaitForMasters(false)
+	defer c.SetHard(false)
 
-	for logged := false; ; {
+	for logged, loggedStore := false, false; ; {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_ = c.UpdateWorkers(ctx) // The next round tries again.
 		cancel()
@@ -367,17 +367,24 @@ func (m *Mounted) watchMasters() {
 			m.options.Log.Info("the masters respond again")
 			logged = false
 		}
+
+		err := c.StoreOutage()
+		if err != nil && !loggedStore {
+			m.options.Log.Warn("an under store is away; cached files stay readable",
+				"requests_wait", m.options.Hard, "error", err)
+		}
+		loggedStore = err != nil
 	}
 }
 
 func (m *Mounted) serve() error {
 	c := fuseclient.For(m.client)
-	c.WaitForMasters(m.options.Hard)
+	c.SetHard(m.options.Hard)
 	m.conn.MayHang = func() bool {
 		_, err := c.Outage()
-		return m.options.Hard && err != nil
+		return m.options.Hard && (err != nil || c.StoreOutage() != nil)
 	}
-	go m.watchMasters()
+	go m.watchOutages()
 	go m.limitNodes()
 
 	return m.conn.Serve(m.options.Log, m.options.Requests, func() {

@@ -24,7 +24,7 @@ const (
 	PermissionDenied              // the identity lacks a permission
 	Incomplete                    // the file is still being written
 	NotLeader                     // the master is not the leader; Error.Leader may name the leader
-	Unavailable                   // the server or under store is temporarily unavailable: retry with backoff
+	Unavailable                   // a server, or a driver's store, is temporarily unavailable: retry with backoff
 	DeadlineExceeded              // the deadline expired; the outcome of a mutation is unknown
 	Canceled                      // the operation was canceled; the outcome of a mutation is unknown
 	ResourceExhausted             // a queue, space or rate limit was reached: retry later
@@ -42,13 +42,16 @@ const (
 	Stale              // an open version was replaced or removed
 	QuotaExceeded      // a directory has reached its quota
 	Unauthenticated    // the credential or block token is missing, invalid, expired or revoked
+	// The under store is down or refuses requests for now. Clients wait for it, and return
+	// UnderStore if they give up.
+	StoreUnavailable
 )
 
 var kindNames = [...]string{"unknown", "not found", "already exists", "not a directory", "is a directory", "not empty",
 	"invalid argument", "name too long", "permission denied", "incomplete", "not leader", "unavailable",
 	"deadline exceeded", "canceled", "resource exhausted", "session expired", "corrupted", "data lost", "read-only",
 	"cross-mount", "unsupported", "conflict", "no space", "under store error", "stale", "quota exceeded",
-	"unauthenticated"}
+	"unauthenticated", "under store unavailable"}
 
 // String returns the kind's name.
 func (k Kind) String() string {
@@ -61,7 +64,7 @@ func (k Kind) String() string {
 // Retryable reports whether the same request may succeed later. A mutation is safe to retry only
 // with the same session and sequence number.
 func (k Kind) Retryable() bool {
-	return k == NotLeader || k == Unavailable || k == ResourceExhausted
+	return k == NotLeader || k == Unavailable || k == ResourceExhausted || k == StoreUnavailable
 }
 
 // Error is the error type of all Forebay packages. An Error may be shared by several callers and

@@ -5,10 +5,13 @@ import (
 	"context"
 	"maps"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/node/wiring"
 	"github.com/forebay/forebay/system/ufs"
@@ -22,18 +25,31 @@ type storeOpener struct {
 	drivers  drivers.Drivers
 	counters storeCounters
 	allowed  drivers.AllowList
+
+	mu      sync.Mutex
+	outages flow.RecentMap[dfs.Path, openFailure] // by under-store mount
+}
+
+// maxOpenFailures bounds storeOpener.outages.
+const maxOpenFailures = 1024
+
+// openFailure records that a store was away. Its error is returned for a while, so that the callers
+// that wait for the store do not each send a request.
+type openFailure struct {
+	err error
+	at  time.Time
 }
 
 // newStoreOpener returns a storeOpener, and adds its metrics to reg.
 func newStoreOpener(h host.Host, d drivers.Drivers, reg *metrics.Registry) *storeOpener {
 	o := &storeOpener{h: h, drivers: d}
+	o.outages.Limit = maxOpenFailures
 	o.counters.register(reg.Part("store"))
 	return o
 }
 
-// open opens an under store and adds metrics, throttling and retries. All errors, including those
-// from opening, are marked with ufs.FinalError so that callers do not add retries of their own. The
-// caller must close the store.
+// open opens an under store and adds metrics, throttling and retries. It returns StoreUnavailable
+// if the store is away. The caller must close the store.
 func (o *storeOpener) open(
 	ctx context.Context, mount dfs.Path, uri string, options map[string]string,
 ) (ufs.Store, error) {
@@ -68,12 +84,18 @@ func (o *storeOpener) openUnchecked(
 	}
 
 	began := o.h.Now()
+	if last := o.lastFailure(mount); last.err != nil && began.Sub(last.at).Abs() < time.Second {
+		return nil, last.err
+	}
+
 	counters := o.counters.of(mount)
 	s, err := o.drivers.Open(ctx, o.h, uri, options)
 	if err != nil {
 		// Count the failure, or a store that is down when the process starts would raise no alert.
 		counters.Count(ufs.OpStat, o.h.Now().Sub(began), dfs.Errorf(dfs.Unavailable, "", "", "%v", err))
-		return nil, ufs.FinalError(err)
+		err = ufs.OutageError(err)
+		o.noteFailure(mount, err)
+		return nil, err
 	}
 
 	s = wiring.WrapStore(o.h, s, counters, limits)
@@ -81,6 +103,22 @@ func (o *storeOpener) openUnchecked(
 		s = ufs.DropEncryption(s)
 	}
 	return s, nil
+}
+
+func (o *storeOpener) lastFailure(mount dfs.Path) openFailure {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.outages.Get(mount)
+}
+
+func (o *storeOpener) noteFailure(mount dfs.Path, err error) {
+	if mount == "" || !dfs.IsKind(err, dfs.StoreUnavailable) {
+		return
+	}
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.outages.Put(mount, openFailure{err, o.h.Now()})
 }
 
 // OpenStore opens an under store as masters and workers do, for commands that run without a

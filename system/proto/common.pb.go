@@ -254,6 +254,7 @@ const (
 	ErrorKind_ERROR_KIND_STALE               ErrorKind = 24
 	ErrorKind_ERROR_KIND_QUOTA_EXCEEDED      ErrorKind = 25
 	ErrorKind_ERROR_KIND_UNAUTHENTICATED     ErrorKind = 26
+	ErrorKind_ERROR_KIND_STORE_UNAVAILABLE   ErrorKind = 27
 )
 
 // Enum value maps for ErrorKind.
@@ -286,6 +287,7 @@ var (
 		24: "ERROR_KIND_STALE",
 		25: "ERROR_KIND_QUOTA_EXCEEDED",
 		26: "ERROR_KIND_UNAUTHENTICATED",
+		27: "ERROR_KIND_STORE_UNAVAILABLE",
 	}
 	ErrorKind_value = map[string]int32{
 		"ERROR_KIND_UNKNOWN":             0,
@@ -315,6 +317,7 @@ var (
 		"ERROR_KIND_STALE":               24,
 		"ERROR_KIND_QUOTA_EXCEEDED":      25,
 		"ERROR_KIND_UNAUTHENTICATED":     26,
+		"ERROR_KIND_STORE_UNAVAILABLE":   27,
 	}
 )
 
@@ -2083,7 +2086,7 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\fPersistState\x12\x1f\n" +
 	"\x1bPERSIST_STATE_NOT_PERSISTED\x10\x00\x12!\n" +
 	"\x1dPERSIST_STATE_TO_BE_PERSISTED\x10\x01\x12\x1b\n" +
-	"\x17PERSIST_STATE_PERSISTED\x10\x02*\x93\x06\n" +
+	"\x17PERSIST_STATE_PERSISTED\x10\x02*\xb5\x06\n" +
 	"\tErrorKind\x12\x16\n" +
 	"\x12ERROR_KIND_UNKNOWN\x10\x00\x12\x18\n" +
 	"\x14ERROR_KIND_NOT_FOUND\x10\x01\x12\x1d\n" +
@@ -2112,7 +2115,8 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x16ERROR_KIND_UNDER_STORE\x10\x17\x12\x14\n" +
 	"\x10ERROR_KIND_STALE\x10\x18\x12\x1d\n" +
 	"\x19ERROR_KIND_QUOTA_EXCEEDED\x10\x19\x12\x1e\n" +
-	"\x1aERROR_KIND_UNAUTHENTICATED\x10\x1aB=\n" +
+	"\x1aERROR_KIND_UNAUTHENTICATED\x10\x1a\x12 \n" +
+	"\x1cERROR_KIND_STORE_UNAVAILABLE\x10\x1bB=\n" +
 	"\x10io.forebay.protoP\x01Z'github.com/forebay/forebay/system/protob\x06proto3"
 
 var (

@@ -2657,6 +2657,102 @@ func (x *CheckResponse) GetDifferentPages() int64 {
 	return 0
 }
 
+type CheckStoreRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckStoreRequest) Reset() {
+	*x = CheckStoreRequest{}
+	mi := &file_forebay_v1_data_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStoreRequest) ProtoMessage() {}
+
+func (x *CheckStoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStoreRequest.ProtoReflect.Descriptor instead.
+func (*CheckStoreRequest) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *CheckStoreRequest) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+type CheckStoreResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Failing       bool                   `protobuf:"varint,1,opt,name=failing,proto3" json:"failing,omitempty"` // requests have failed lately, as they do during an outage
+	Silent        bool                   `protobuf:"varint,2,opt,name=silent,proto3" json:"silent,omitempty"`   // a probe has taken more than a second
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckStoreResponse) Reset() {
+	*x = CheckStoreResponse{}
+	mi := &file_forebay_v1_data_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckStoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckStoreResponse) ProtoMessage() {}
+
+func (x *CheckStoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckStoreResponse.ProtoReflect.Descriptor instead.
+func (*CheckStoreResponse) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *CheckStoreResponse) GetFailing() bool {
+	if x != nil {
+		return x.Failing
+	}
+	return false
+}
+
+func (x *CheckStoreResponse) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
+}
+
 // OpenLocalRequest selects the cached extent that contains an offset.
 type OpenLocalRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2669,7 +2765,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[37]
+	mi := &file_forebay_v1_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2777,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[37]
+	mi := &file_forebay_v1_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2790,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{37}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *OpenLocalRequest) GetFile() *FileRef {
@@ -2738,7 +2834,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[38]
+	mi := &file_forebay_v1_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2750,7 +2846,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[38]
+	mi := &file_forebay_v1_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2763,7 +2859,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *OpenLocalResponse) GetPath() string {
@@ -2818,7 +2914,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[39]
+	mi := &file_forebay_v1_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2830,7 +2926,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[39]
+	mi := &file_forebay_v1_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2843,7 +2939,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -2875,7 +2971,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_forebay_v1_data_proto_msgTypes[40]
+	mi := &file_forebay_v1_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2887,7 +2983,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[40]
+	mi := &file_forebay_v1_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2900,7 +2996,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{40}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -2949,7 +3045,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[41]
+	mi := &file_forebay_v1_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2961,7 +3057,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[41]
+	mi := &file_forebay_v1_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2974,7 +3070,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{41}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
@@ -2994,7 +3090,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[42]
+	mi := &file_forebay_v1_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3102,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[42]
+	mi := &file_forebay_v1_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3115,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{42}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -3046,7 +3142,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[43]
+	mi := &file_forebay_v1_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3058,7 +3154,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[43]
+	mi := &file_forebay_v1_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3071,7 +3167,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{43}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -3098,7 +3194,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[44]
+	mi := &file_forebay_v1_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3206,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[44]
+	mi := &file_forebay_v1_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3219,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{44}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -3152,7 +3248,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_forebay_v1_data_proto_msgTypes[45]
+	mi := &file_forebay_v1_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3260,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[45]
+	mi := &file_forebay_v1_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +3273,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{45}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -3217,7 +3313,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[46]
+	mi := &file_forebay_v1_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3229,7 +3325,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[46]
+	mi := &file_forebay_v1_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3242,7 +3338,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{46}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -3262,7 +3358,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_forebay_v1_data_proto_msgTypes[47]
+	mi := &file_forebay_v1_data_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3274,7 +3370,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[47]
+	mi := &file_forebay_v1_data_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3287,7 +3383,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{47}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -3318,7 +3414,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[48]
+	mi := &file_forebay_v1_data_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +3426,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[48]
+	mi := &file_forebay_v1_data_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +3439,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{48}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -3384,7 +3480,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_forebay_v1_data_proto_msgTypes[49]
+	mi := &file_forebay_v1_data_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3396,7 +3492,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[49]
+	mi := &file_forebay_v1_data_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3409,7 +3505,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{49}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -3435,7 +3531,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[50]
+	mi := &file_forebay_v1_data_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3543,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[50]
+	mi := &file_forebay_v1_data_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3556,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{50}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -3482,7 +3578,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[51]
+	mi := &file_forebay_v1_data_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3494,7 +3590,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[51]
+	mi := &file_forebay_v1_data_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3507,7 +3603,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{51}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -3548,7 +3644,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[52]
+	mi := &file_forebay_v1_data_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3560,7 +3656,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[52]
+	mi := &file_forebay_v1_data_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3573,7 +3669,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{52}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -3603,7 +3699,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_forebay_v1_data_proto_msgTypes[53]
+	mi := &file_forebay_v1_data_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3615,7 +3711,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[53]
+	mi := &file_forebay_v1_data_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3628,7 +3724,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{53}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3678,7 +3774,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[54]
+	mi := &file_forebay_v1_data_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3690,7 +3786,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[54]
+	mi := &file_forebay_v1_data_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3744,7 +3840,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[55]
+	mi := &file_forebay_v1_data_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3756,7 +3852,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[55]
+	mi := &file_forebay_v1_data_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3796,7 +3892,7 @@ type FreeFilesRequest_File struct {
 
 func (x *FreeFilesRequest_File) Reset() {
 	*x = FreeFilesRequest_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[56]
+	mi := &file_forebay_v1_data_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3808,7 +3904,7 @@ func (x *FreeFilesRequest_File) String() string {
 func (*FreeFilesRequest_File) ProtoMessage() {}
 
 func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[56]
+	mi := &file_forebay_v1_data_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4049,7 +4145,12 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12*\n" +
 	"\x05tiers\x18\x04 \x03(\v2\x14.forebay.v1.TierInfoR\x05tiers\x12%\n" +
 	"\x0ecompared_bytes\x18\x05 \x01(\x03R\rcomparedBytes\x12'\n" +
-	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\"\x86\x01\n" +
+	"\x0fdifferent_pages\x18\x06 \x01(\x03R\x0edifferentPages\".\n" +
+	"\x11CheckStoreRequest\x12\x19\n" +
+	"\bmount_id\x18\x01 \x01(\x04R\amountId\"F\n" +
+	"\x12CheckStoreResponse\x12\x18\n" +
+	"\afailing\x18\x01 \x01(\bR\afailing\x12\x16\n" +
+	"\x06silent\x18\x02 \x01(\bR\x06silent\"\x86\x01\n" +
 	"\x10OpenLocalRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x121\n" +
@@ -4126,7 +4227,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xfe\v\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xcb\f\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12I\n" +
@@ -4138,7 +4239,9 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\n" +
 	"FindBlocks\x12\x1d.forebay.v1.FindBlocksRequest\x1a\x1e.forebay.v1.FindBlocksResponse\x12H\n" +
 	"\tFreeFiles\x12\x1c.forebay.v1.FreeFilesRequest\x1a\x1d.forebay.v1.FreeFilesResponse\x12<\n" +
-	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12W\n" +
+	"\x05Check\x12\x18.forebay.v1.CheckRequest\x1a\x19.forebay.v1.CheckResponse\x12K\n" +
+	"\n" +
+	"CheckStore\x12\x1d.forebay.v1.CheckStoreRequest\x1a\x1e.forebay.v1.CheckStoreResponse\x12W\n" +
 	"\x0eListUnderStore\x12!.forebay.v1.ListUnderStoreRequest\x1a\".forebay.v1.ListUnderStoreResponse\x12H\n" +
 	"\tOpenLocal\x12\x1c.forebay.v1.OpenLocalRequest\x1a\x1d.forebay.v1.OpenLocalResponse\x12]\n" +
 	"\x10ReportLocalReads\x12#.forebay.v1.ReportLocalReadsRequest\x1a$.forebay.v1.ReportLocalReadsResponse\x12`\n" +
@@ -4166,7 +4269,7 @@ func file_forebay_v1_data_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_forebay_v1_data_proto_msgTypes = make([]protoimpl.MessageInfo, 57)
+var file_forebay_v1_data_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_forebay_v1_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -4207,41 +4310,43 @@ var file_forebay_v1_data_proto_goTypes = []any{
 	(*FreeFilesResponse)(nil),         // 36: forebay.v1.FreeFilesResponse
 	(*CheckRequest)(nil),              // 37: forebay.v1.CheckRequest
 	(*CheckResponse)(nil),             // 38: forebay.v1.CheckResponse
-	(*OpenLocalRequest)(nil),          // 39: forebay.v1.OpenLocalRequest
-	(*OpenLocalResponse)(nil),         // 40: forebay.v1.OpenLocalResponse
-	(*ReportLocalReadsRequest)(nil),   // 41: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 42: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 43: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 44: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 45: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 46: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 47: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 48: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 49: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 50: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 51: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 52: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 53: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 54: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 55: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 56: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 57: forebay.v1.FindBlocksResponse.File
-	(*FreeFilesRequest_File)(nil),     // 58: forebay.v1.FreeFilesRequest.File
-	(*Cluster)(nil),                   // 59: forebay.v1.Cluster
-	(ReadType)(0),                     // 60: forebay.v1.ReadType
-	(*Error)(nil),                     // 61: forebay.v1.Error
-	(WriteType)(0),                    // 62: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 63: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 64: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 65: forebay.v1.Diagnostics
+	(*CheckStoreRequest)(nil),         // 39: forebay.v1.CheckStoreRequest
+	(*CheckStoreResponse)(nil),        // 40: forebay.v1.CheckStoreResponse
+	(*OpenLocalRequest)(nil),          // 41: forebay.v1.OpenLocalRequest
+	(*OpenLocalResponse)(nil),         // 42: forebay.v1.OpenLocalResponse
+	(*ReportLocalReadsRequest)(nil),   // 43: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 44: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 45: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 46: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 47: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 48: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 49: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 50: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 51: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 52: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 53: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 54: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 55: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 56: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 57: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 58: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 59: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 60: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 61: forebay.v1.Cluster
+	(ReadType)(0),                     // 62: forebay.v1.ReadType
+	(*Error)(nil),                     // 63: forebay.v1.Error
+	(WriteType)(0),                    // 64: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 65: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 66: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 67: forebay.v1.Diagnostics
 }
 var file_forebay_v1_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	59, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	61, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	11, // 3: forebay.v1.FileRef.snapshot:type_name -> forebay.v1.SnapshotRef
 	10, // 4: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	60, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	62, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	14, // 7: forebay.v1.ReadRequest.reader:type_name -> forebay.v1.Reader
 	15, // 8: forebay.v1.ReadResponse.relay:type_name -> forebay.v1.Relay
@@ -4250,42 +4355,42 @@ var file_forebay_v1_data_proto_depIdxs = []int32{
 	21, // 11: forebay.v1.OfferBlocksRequest.blocks:type_name -> forebay.v1.OfferedBlock
 	10, // 12: forebay.v1.OfferedBlock.file:type_name -> forebay.v1.FileRef
 	13, // 13: forebay.v1.OfferedBlock.ranges:type_name -> forebay.v1.Range
-	49, // 14: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
+	51, // 14: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
 	10, // 15: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	60, // 16: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	62, // 16: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
 	14, // 17: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
 	25, // 18: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	61, // 19: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	63, // 19: forebay.v1.FileData.error:type_name -> forebay.v1.Error
 	15, // 20: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
 	27, // 21: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
 	28, // 22: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
 	10, // 23: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	62, // 24: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	64, // 24: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
 	10, // 25: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
 	10, // 26: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
 	32, // 27: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	61, // 28: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	56, // 29: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	57, // 30: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	58, // 31: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	63, // 28: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	58, // 29: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	59, // 30: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	60, // 31: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
 	10, // 32: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	63, // 33: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	65, // 33: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
 	10, // 34: forebay.v1.OpenLocalRequest.file:type_name -> forebay.v1.FileRef
-	60, // 35: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	42, // 36: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	62, // 35: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	44, // 36: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
 	10, // 37: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	60, // 38: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	62, // 38: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
 	13, // 39: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
 	10, // 40: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
 	0,  // 41: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	47, // 42: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	49, // 42: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
 	1,  // 43: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
 	10, // 44: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	49, // 45: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	61, // 46: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	51, // 47: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	51, // 45: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	63, // 46: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	53, // 47: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
 	10, // 48: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	55, // 49: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	57, // 49: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
 	12, // 50: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
 	23, // 51: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
 	17, // 52: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
@@ -4296,38 +4401,40 @@ var file_forebay_v1_data_proto_depIdxs = []int32{
 	33, // 57: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
 	35, // 58: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
 	37, // 59: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	53, // 60: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	39, // 61: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	41, // 62: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	44, // 63: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	46, // 64: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	50, // 65: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 66: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 67: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 68: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	64, // 69: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	16, // 70: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	24, // 71: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	16, // 72: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
-	19, // 73: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
-	22, // 74: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
-	29, // 75: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	31, // 76: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	34, // 77: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	36, // 78: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	38, // 79: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	54, // 80: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	40, // 81: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	43, // 82: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	45, // 83: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	48, // 84: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	52, // 85: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 86: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 87: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 88: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	65, // 89: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	70, // [70:90] is the sub-list for method output_type
-	50, // [50:70] is the sub-list for method input_type
+	39, // 60: forebay.v1.Data.CheckStore:input_type -> forebay.v1.CheckStoreRequest
+	55, // 61: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	41, // 62: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	43, // 63: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	46, // 64: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	48, // 65: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	52, // 66: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 67: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 68: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 69: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	66, // 70: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	16, // 71: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	24, // 72: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	16, // 73: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
+	19, // 74: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
+	22, // 75: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
+	29, // 76: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	31, // 77: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	34, // 78: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	36, // 79: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	38, // 80: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	40, // 81: forebay.v1.Data.CheckStore:output_type -> forebay.v1.CheckStoreResponse
+	56, // 82: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	42, // 83: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	45, // 84: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	47, // 85: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	50, // 86: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	54, // 87: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 88: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 89: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 90: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	67, // 91: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	71, // [71:92] is the sub-list for method output_type
+	50, // [50:71] is the sub-list for method input_type
 	50, // [50:50] is the sub-list for extension type_name
 	50, // [50:50] is the sub-list for extension extendee
 	0,  // [0:50] is the sub-list for field type_name
@@ -4346,7 +4453,7 @@ func file_forebay_v1_data_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_data_proto_rawDesc), len(file_forebay_v1_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   57,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -29,6 +29,7 @@ const (
 	Data_FindBlocks_FullMethodName        = "/forebay.v1.Data/FindBlocks"
 	Data_FreeFiles_FullMethodName         = "/forebay.v1.Data/FreeFiles"
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
+	Data_CheckStore_FullMethodName        = "/forebay.v1.Data/CheckStore"
 	Data_ListUnderStore_FullMethodName    = "/forebay.v1.Data/ListUnderStore"
 	Data_OpenLocal_FullMethodName         = "/forebay.v1.Data/OpenLocal"
 	Data_ReportLocalReads_FullMethodName  = "/forebay.v1.Data/ReportLocalReads"
@@ -75,6 +76,9 @@ type DataClient interface {
 	FreeFiles(ctx context.Context, in *FreeFilesRequest, opts ...grpc.CallOption) (*FreeFilesResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(ctx context.Context, in *CheckRequest, opts ...grpc.CallOption) (*CheckResponse, error)
+	// CheckStore reports whether the under store of a mount is away for this worker. A client asks
+	// that while a stream makes no progress.
+	CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
 	ListUnderStore(ctx context.Context, in *ListUnderStoreRequest, opts ...grpc.CallOption) (*ListUnderStoreResponse, error)
 	// OpenLocal returns the location of cached data on the worker's disks, so that a client on the
@@ -228,6 +232,16 @@ func (c *dataClient) Check(ctx context.Context, in *CheckRequest, opts ...grpc.C
 	return out, nil
 }
 
+func (c *dataClient) CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CheckStoreResponse)
+	err := c.cc.Invoke(ctx, Data_CheckStore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *dataClient) ListUnderStore(ctx context.Context, in *ListUnderStoreRequest, opts ...grpc.CallOption) (*ListUnderStoreResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListUnderStoreResponse)
@@ -371,6 +385,9 @@ type DataServer interface {
 	FreeFiles(context.Context, *FreeFilesRequest) (*FreeFilesResponse, error)
 	// Check verifies the cached pages of a file version.
 	Check(context.Context, *CheckRequest) (*CheckResponse, error)
+	// CheckStore reports whether the under store of a mount is away for this worker. A client asks
+	// that while a stream makes no progress.
+	CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
 	ListUnderStore(context.Context, *ListUnderStoreRequest) (*ListUnderStoreResponse, error)
 	// OpenLocal returns the location of cached data on the worker's disks, so that a client on the
@@ -432,6 +449,9 @@ func (UnimplementedDataServer) FreeFiles(context.Context, *FreeFilesRequest) (*F
 }
 func (UnimplementedDataServer) Check(context.Context, *CheckRequest) (*CheckResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Check not implemented")
+}
+func (UnimplementedDataServer) CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CheckStore not implemented")
 }
 func (UnimplementedDataServer) ListUnderStore(context.Context, *ListUnderStoreRequest) (*ListUnderStoreResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListUnderStore not implemented")
@@ -635,6 +655,24 @@ func _Data_Check_Handler(srv interface{}, ctx context.Context, dec func(interfac
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).Check(ctx, req.(*CheckRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_CheckStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CheckStoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).CheckStore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_CheckStore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).CheckStore(ctx, req.(*CheckStoreRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -846,6 +884,10 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Check",
 			Handler:    _Data_Check_Handler,
+		},
+		{
+			MethodName: "CheckStore",
+			Handler:    _Data_CheckStore_Handler,
 		},
 		{
 			MethodName: "ListUnderStore",

@@ -40,6 +40,7 @@ var codeOfKind = map[dfs.Kind]codes.Code{
 	dfs.Conflict:           codes.Aborted,
 	dfs.NoSpace:            codes.ResourceExhausted,
 	dfs.UnderStore:         codes.Internal,
+	dfs.StoreUnavailable:   codes.Unavailable,
 	dfs.QuotaExceeded:      codes.ResourceExhausted,
 	dfs.Stale:              codes.Aborted,
 	dfs.Unauthenticated:    codes.Unauthenticated,

@@ -137,7 +137,7 @@ func CheckWritable(ctx context.Context, s Store, dir string) error {
 	}
 
 	if checker, ok := As[WriteChecker](s); ok {
-		return FinalError(checker.CheckWrite(ctx, dir, data))
+		return OutageError(checker.CheckWrite(ctx, dir, data))
 	}
 	return nil
 }

@@ -59,3 +59,17 @@ func HasModes(options map[string]string) bool {
 func IsPrivate(options map[string]string) bool {
 	return len(Credentials(options)) > 0 && !HasModes(options)
 }
+
+// Continuer is implemented by stores whose work in progress can move to other credentials.
+type Continuer interface {
+	// ContinueWith makes all further requests use the connection of next, which is the same store.
+	ContinueWith(next Store)
+}
+
+// ContinueWith lets the uploads and renames in progress on old use the credentials of next, if the
+// driver can. Both must have been opened with the same URI, and with options that do not redirect.
+func ContinueWith(old, next Store) {
+	if c, ok := As[Continuer](old); ok {
+		c.ContinueWith(next)
+	}
+}

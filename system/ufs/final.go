@@ -10,11 +10,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Final wraps s to convert retryable errors to the non-retryable kind UnderStore. It should wrap
-// the result of Retry.
-//
-// Clients take Unavailable to mean that another Forebay server may succeed. When the under store
-// itself is down, no server can, and the client would retry until its deadline.
+// Final wraps s to convert retryable errors to StoreUnavailable. It should wrap the result of Retry.
+// Clients take Unavailable to mean that a Forebay server has failed.
 func Final(s Store) Store { return final{s} }
 
 // final implements Final.
@@ -23,8 +20,22 @@ type final struct{ Store }
 // Unwrap returns the wrapped store, for As.
 func (f final) Unwrap() Store { return f.Store }
 
-// FinalError converts a retryable dfs.Error to UnderStore, keeping its message and wrapping it. It
-// returns any other error, including nil, unchanged.
+// OutagePause is how long a client waits before it sends a call again that has met an outage.
+const OutagePause = 2 * time.Second
+
+// OutageError converts a retryable dfs.Error to StoreUnavailable, keeping its message and wrapping
+// it. It returns any other error, including nil, unchanged.
+func OutageError(err error) error {
+	var e *dfs.Error
+	if !errors.As(err, &e) || !e.Kind.Retryable() {
+		return err
+	}
+	return &dfs.Error{
+		Kind: dfs.StoreUnavailable, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: err, RetryAfter: OutagePause,
+	}
+}
+
+// FinalError is like OutageError, but converts to UnderStore, which nothing retries.
 func FinalError(err error) error {
 	var e *dfs.Error
 	if !errors.As(err, &e) || !e.Kind.Retryable() {
@@ -33,11 +44,11 @@ func FinalError(err error) error {
 	return &dfs.Error{Kind: dfs.UnderStore, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: err}
 }
 
-// IsOutage reports whether err is Unavailable, or was before FinalError converted it. The call that
-// returned it may have taken effect.
+// IsOutage reports whether err is Unavailable or StoreUnavailable, or was before it was converted.
+// The call that returned it may have taken effect.
 func IsOutage(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
-		if dfs.IsKind(err, dfs.Unavailable) {
+		if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.StoreUnavailable) {
 			return true
 		}
 	}
@@ -46,19 +57,19 @@ func IsOutage(err error) bool {
 
 func (f final) Stat(ctx context.Context, path string) (Entry, error) {
 	e, err := f.Store.Stat(ctx, path)
-	return e, FinalError(err)
+	return e, OutageError(err)
 }
 
 // StatAs implements TypedStatter.
 func (f final) StatAs(ctx context.Context, path string, dir bool) (Entry, error) {
 	e, err := StatAs(ctx, f.Store, path, dir)
-	return e, FinalError(err)
+	return e, OutageError(err)
 }
 
 func (f final) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		for e, err := range f.Store.List(ctx, dir, after) {
-			if !yield(e, FinalError(err)) {
+			if !yield(e, OutageError(err)) {
 				return
 			}
 		}
@@ -72,7 +83,7 @@ func (f final) Open(ctx context.Context, path string, offset, length int64) (io.
 func (f final) open(ctx context.Context, inner openFunc, path string, offset, length int64) (io.ReadCloser, error) {
 	r, err := inner(ctx, path, offset, length)
 	if err != nil {
-		return nil, FinalError(err)
+		return nil, OutageError(err)
 	}
 	return finalReader{r}, nil
 }
@@ -80,21 +91,21 @@ func (f final) open(ctx context.Context, inner openFunc, path string, offset, le
 func (f final) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
 	w, err := f.Store.Create(ctx, path, o)
 	if err != nil {
-		return nil, FinalError(err)
+		return nil, OutageError(err)
 	}
 	return finalWriter{w}, nil
 }
 
 func (f final) Remove(ctx context.Context, path string) error {
-	return FinalError(f.Store.Remove(ctx, path))
+	return OutageError(f.Store.Remove(ctx, path))
 }
 
 func (f final) Rename(ctx context.Context, from, to string, o RenameOptions) error {
-	return FinalError(f.Store.Rename(ctx, from, to, o))
+	return OutageError(f.Store.Rename(ctx, from, to, o))
 }
 
 func (f final) Mkdir(ctx context.Context, path string, a Attributes) error {
-	return FinalError(f.Store.Mkdir(ctx, path, a))
+	return OutageError(f.Store.Mkdir(ctx, path, a))
 }
 
 // SetAttr implements AttrSetter. It returns UnsupportedFeature if the wrapped store does not.
@@ -104,49 +115,49 @@ func (f final) SetAttr(ctx context.Context, path string, mode *uint32, owner, gr
 		return dfs.Errorf(dfs.UnsupportedFeature, "set attributes in the under store", path,
 			"this under store does not keep attributes")
 	}
-	return FinalError(inner.SetAttr(ctx, path, mode, owner, group, modTime))
+	return OutageError(inner.SetAttr(ctx, path, mode, owner, group, modTime))
 }
 
-// finalReader applies FinalError to the errors of Read.
+// finalReader applies OutageError to the errors of Read.
 type finalReader struct{ io.ReadCloser }
 
 func (r finalReader) Read(p []byte) (int, error) {
 	n, err := r.ReadCloser.Read(p)
-	return n, FinalError(err)
+	return n, OutageError(err)
 }
 
 // Fingerprint implements Fingerprinted.
 func (r finalReader) Fingerprint() string { return FingerprintOf(r.ReadCloser) }
 
-// finalWriter applies FinalError to the errors of a Writer.
+// finalWriter applies OutageError to the errors of a Writer.
 type finalWriter struct{ Writer }
 
 func (w finalWriter) Write(p []byte) (int, error) {
 	n, err := w.Writer.Write(p)
-	return n, FinalError(err)
+	return n, OutageError(err)
 }
 
 func (w finalWriter) Splice(e Extent) (bool, error) {
 	spliced, err := w.Writer.Splice(e)
-	return spliced, FinalError(err)
+	return spliced, OutageError(err)
 }
 
 func (w finalWriter) Rewrite(p []byte, offset int64) error {
-	return FinalError(w.Writer.Rewrite(p, offset))
+	return OutageError(w.Writer.Rewrite(p, offset))
 }
 
 func (w finalWriter) Prepare(ctx context.Context) (string, error) {
 	fingerprint, err := w.Writer.Prepare(ctx)
-	return fingerprint, FinalError(err)
+	return fingerprint, OutageError(err)
 }
 
 func (w finalWriter) Commit(ctx context.Context, o CommitOptions) (Entry, error) {
 	e, err := w.Writer.Commit(ctx, o)
-	return e, FinalError(err)
+	return e, OutageError(err)
 }
 
 // ListKeys implements KeyLister.
 func (f final) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
 	page, more, err = ListKeys(ctx, f.Store, dir, after, before)
-	return page, more, FinalError(err)
+	return page, more, OutageError(err)
 }

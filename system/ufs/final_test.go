@@ -12,7 +12,7 @@ import (
 	"github.com/forebay/forebay/system/ufs/mem"
 )
 
-// TestFinalKinds checks that Final converts Unavailable to UnderStore in every operation, and
+// TestFinalKinds checks that Final converts Unavailable to StoreUnavailable in every operation, and
 // passes other results through.
 func TestFinalKinds(t *testing.T) { testenv.Virtual(t, testFinalKinds) }
 
@@ -39,7 +39,7 @@ func testFinalKinds(t *testing.T) {
 			return nil
 		},
 	} {
-		if err := call(); !dfs.IsKind(err, dfs.UnderStore) {
+		if err := call(); !dfs.IsKind(err, dfs.StoreUnavailable) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -75,7 +75,7 @@ func testFinalKinds(t *testing.T) {
 		t.Error("attributes cannot be set through Final")
 	}
 
-	if ufs.FinalError(nil) != nil {
+	if ufs.OutageError(nil) != nil {
 		t.Error("nil became an error")
 	}
 }

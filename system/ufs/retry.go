@@ -23,6 +23,9 @@ type RetryOptions struct {
 	// success refunds 0.1. Retries stop while at most half of the budget remains, which protects a
 	// store that is down. The default is 50.
 	Budget float64
+	// ProbeInterval is the time between the probes of a store that is away; see outage.go. If it is
+	// 0, nothing is probed, and no call waits beyond its attempts.
+	ProbeInterval time.Duration
 }
 
 // Retry wraps s to retry calls that fail with Unavailable, allowing for attempts that took effect
@@ -41,20 +44,34 @@ func Retry(h host.Host, s Store, o RetryOptions) Store {
 	if o.Budget == 0 {
 		o.Budget = 50
 	}
-	return &retry{Store: s, h: h, o: o, budget: o.Budget}
+
+	r := &retry{Store: s, h: h, o: o, budget: o.Budget}
+	if o.ProbeInterval > 0 {
+		r.breaker = newBreaker(h, s, o.ProbeInterval)
+	}
+	return r
 }
 
 // retry implements Retry. It is safe for concurrent use. budget stays between 0 and o.Budget.
 type retry struct {
 	Store
-	h host.Host
-	o RetryOptions
+	h       host.Host
+	o       RetryOptions
+	breaker *breaker
 
 	mu     sync.Mutex
 	budget float64
 }
 
 func (r *retry) Unwrap() Store { return r.Store }
+
+// Close implements Store.
+func (r *retry) Close() error {
+	if r.breaker != nil {
+		r.breaker.cancel()
+	}
+	return r.Store.Close()
+}
 
 // spend charges a failure to the budget and reports whether it may be retried. It charges even when
 // it refuses, so that the end of an outage is not followed by a wave of retries.
@@ -83,17 +100,45 @@ func (r *retry) backoff(ctx context.Context, attempt int, err error) bool {
 		return false
 	}
 	if !r.spend() || attempt >= r.o.Attempts {
+		r.breaker.failed(err)
 		return false
 	}
 	return flow.Backoff{Base: r.o.Base, Max: r.o.Max, Jitter: .5}.Wait(ctx, r.h, attempt) == nil
 }
 
 // do calls f until it succeeds or may not be retried, and returns the number of attempts and the
-// last error.
+// last error. While the store is away, it does not call f.
 func (r *retry) do(ctx context.Context, f func() error) (attempts int, err error) {
+	return r.doOrWait(ctx, f, func(error) bool { return false })
+}
+
+// change is like do, but once it has called f, it waits for a store that is away. Only a later
+// attempt can find out what the first one has done.
+func (r *retry) change(ctx context.Context, f func() error) (attempts int, err error) {
+	return r.doOrWait(ctx, f, func(error) bool { return true })
+}
+
+func (r *retry) doOrWait(ctx context.Context, f func() error, wait func(error) bool) (attempts int, err error) {
+	if err := r.breaker.admit(ctx); err != nil {
+		return 0, err
+	}
+	return r.repeat(ctx, f, wait)
+}
+
+// repeat calls f until it succeeds or may not be retried. If wait returns true for the error of an
+// outage, only the end of ctx stops the retries.
+func (r *retry) repeat(ctx context.Context, f func() error, wait func(error) bool) (attempts int, err error) {
 	for attempt := 1; ; attempt++ {
-		if err = f(); !r.backoff(ctx, attempt, err) {
+		err = f()
+		if r.backoff(ctx, attempt, err) {
+			continue
+		}
+
+		if r.breaker == nil || !dfs.IsKind(err, dfs.Unavailable) || !wait(err) {
 			return attempt, err
+		}
+		if ended := r.breaker.await(ctx, err); ended != nil {
+			return attempt, ended
 		}
 	}
 }
@@ -113,6 +158,11 @@ func (r *retry) StatAs(ctx context.Context, path string, dir bool) (e Entry, err
 // only consecutive failures without progress.
 func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
+		if err := r.breaker.admit(ctx); err != nil {
+			yield(Entry{}, err)
+			return
+		}
+
 		last, stopped := after, false
 		attempt := 0
 		once := func() (err error) {
@@ -149,12 +199,12 @@ func (r *retry) List(ctx context.Context, dir, after string) iter.Seq2[Entry, er
 
 // Create may abandon a writer when a reply is lost. That leaves at most a temporary file, which a
 // later listing removes.
-func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (w Writer, err error) {
-	_, err = r.do(ctx, func() error { w, err = r.Store.Create(ctx, path, o); return err })
-	if err != nil {
+func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (Writer, error) {
+	w := &retryWriter{r: r, ctx: ctx, waits: o.WaitForStore}
+	if err := w.do(ctx, func() (err error) { w.Writer, err = r.Store.Create(ctx, path, o); return err }); err != nil {
 		return nil, err
 	}
-	return &retryWriter{Writer: w, r: r, ctx: ctx}, nil
+	return w, nil
 }
 
 // Remove treats NotFound on a retry as success, because the failed attempt may have been applied.
@@ -165,7 +215,7 @@ func (r *retry) Remove(ctx context.Context, path string) error {
 	began := r.h.Now()
 	first := true
 	var tried *RemovalError
-	attempts, err := r.do(ctx, func() error {
+	attempts, err := r.change(ctx, func() error {
 		if !first {
 			e, err := r.Store.Stat(ctx, path)
 			if err != nil {
@@ -287,7 +337,7 @@ func (r *retry) checkRenamed(ctx context.Context, from, to string, o RenameOptio
 // Mkdir is repeated. An exclusive one accepts a directory that an earlier attempt may have created.
 func (r *retry) Mkdir(ctx context.Context, path string, a Attributes) error {
 	began := r.h.Now()
-	attempts, err := r.do(ctx, func() error { return r.Store.Mkdir(ctx, path, a) })
+	attempts, err := r.change(ctx, func() error { return r.Store.Mkdir(ctx, path, a) })
 	if attempts == 1 || !a.Exclusive || !dfs.IsKind(err, dfs.AlreadyExists) {
 		return err
 	}
@@ -331,14 +381,21 @@ func (r *retry) open(ctx context.Context, inner openFunc, path string, offset, l
 // retryWriter retries Write and Splice under Create's context, and Prepare and Commit.
 type retryWriter struct {
 	Writer
-	r   *retry
-	ctx context.Context
+	r     *retry
+	ctx   context.Context
+	waits bool // see CreateOptions.WaitForStore
+}
+
+// do does not ask the breaker, because most calls only fill a buffer.
+func (w *retryWriter) do(ctx context.Context, f func() error) error {
+	_, err := w.r.repeat(ctx, f, func(error) bool { return w.waits })
+	return err
 }
 
 // Write retries with the unwritten part of p, and returns the total written by all attempts.
 func (w *retryWriter) Write(p []byte) (int, error) {
 	taken := 0
-	_, err := w.r.do(w.ctx, func() error {
+	err := w.do(w.ctx, func() error {
 		n, err := w.Writer.Write(p[taken:])
 		taken += n
 		return err
@@ -347,23 +404,24 @@ func (w *retryWriter) Write(p []byte) (int, error) {
 }
 
 func (w *retryWriter) Splice(e Extent) (spliced bool, err error) {
-	_, err = w.r.do(w.ctx, func() error { spliced, err = w.Writer.Splice(e); return err })
+	err = w.do(w.ctx, func() error { spliced, err = w.Writer.Splice(e); return err })
 	return spliced, err
 }
 
 func (w *retryWriter) Rewrite(p []byte, offset int64) error {
-	_, err := w.r.do(w.ctx, func() error { return w.Writer.Rewrite(p, offset) })
-	return err
+	return w.do(w.ctx, func() error { return w.Writer.Rewrite(p, offset) })
 }
 
 func (w *retryWriter) Prepare(ctx context.Context) (fingerprint string, err error) {
-	_, err = w.r.do(ctx, func() error { fingerprint, err = w.Writer.Prepare(ctx); return err })
+	err = w.do(ctx, func() error { fingerprint, err = w.Writer.Prepare(ctx); return err })
 	return fingerprint, err
 }
 
-// Commit returns the error of the last attempt, in which a driver accounts for the earlier ones.
+// Commit returns the error of the last attempt, in which a driver accounts for the earlier ones. It
+// waits for a store that is away only if the commit may have taken effect.
 func (w *retryWriter) Commit(ctx context.Context, o CommitOptions) (e Entry, err error) {
-	_, err = w.r.do(ctx, func() error { e, err = w.Writer.Commit(ctx, o); return err })
+	commit := func() error { e, err = w.Writer.Commit(ctx, o); return err }
+	_, err = w.r.doOrWait(ctx, commit, func(err error) bool { return errors.Is(err, ErrOutcomeUnknown) })
 	return e, err
 }
 

@@ -133,6 +133,9 @@ type CreateOptions struct {
 	Properties dfs.Properties
 	// MayDropEncryption turns CheckEncryption off.
 	MayDropEncryption bool
+	// WaitForStore makes Retry wait for a store that is away, up to and including Prepare. It is
+	// for data that cannot be written again.
+	WaitForStore bool
 }
 
 // Store is an under store. Paths are relative to its root and separated by "/", without a leading

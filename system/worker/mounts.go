@@ -117,7 +117,7 @@ func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error)
 // refresh removes and returns the under stores whose mounts were removed or changed. Reads in
 // progress may still use them, so the caller should close them after closeGrace. The next get
 // reopens a changed mount with its new options.
-func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
+func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []*mountEntry) {
 	current := map[dfs.MountID]*proto.Mount{}
 	for _, m := range mounts {
 		current[dfs.MountID(m.Id)] = m
@@ -130,11 +130,28 @@ func (c *mountCache) refresh(mounts []*proto.Mount) (dropped []ufs.Store) {
 		if now := current[id]; now == nil || !sameStore(now, m.mount) {
 			c.log.Info("closing an under store because its mount was removed or changed", "mount", m.mount.Path,
 				"uri", m.mount.Uri)
-			dropped = append(dropped, m.store)
+			dropped = append(dropped, m)
 			delete(c.stores, id)
 		}
 	}
 	return dropped
+}
+
+// continueUploads lets the uploads in progress on a dropped store use its mount's new credentials.
+func (c *mountCache) continueUploads(ctx context.Context, old *mountEntry) {
+	id := dfs.MountID(old.mount.Id)
+	_, err := c.get(ctx, id)
+	for dfs.IsKind(err, dfs.StoreUnavailable) && c.h.Sleep(ctx, ufs.OutagePause) == nil {
+		_, err = c.get(ctx, id)
+	}
+
+	c.mu.Lock()
+	next := c.stores[id]
+	c.mu.Unlock()
+
+	if next != nil && next.mount.Uri == old.mount.Uri && ufs.Redirecting(old.mount.Options, next.mount.Options) == "" {
+		ufs.ContinueWith(old.store, next.store)
+	}
 }
 
 // sameStore reports whether two mounts have the same URI, read-only flag and options.
@@ -192,9 +209,15 @@ func (w *Worker) refreshMounts() {
 		// w.group has no concurrency limit, so its Go method cannot fail. Stop waits for this
 		// goroutine.
 		_ = w.group.Go(w.ctx, "close-stores", func() error {
-			_ = w.h.Sleep(w.ctx, closeGrace) // returns early if the worker stops
-			for _, s := range dropped {
-				_ = s.Close()
+			grace, cancel := w.h.WithTimeout(w.ctx, closeGrace)
+			defer cancel()
+			for _, old := range dropped {
+				w.mounts.continueUploads(grace, old)
+			}
+
+			_ = w.h.Sleep(grace, closeGrace) // returns early if the worker stops
+			for _, old := range dropped {
+				_ = old.store.Close()
 			}
 			return nil
 		})

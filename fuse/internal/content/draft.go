@@ -42,6 +42,7 @@ type draft struct {
 	lockLosses int           // the client's count of lost locks when the draft became dirty
 	flushAt    time.Time     // when the changes are due for a background flush
 	refusal    error         // why the last flush has failed, if more writes would be in vain
+	postponed  bool          // the last flush has failed for a reason that may pass
 	flusher    flush.Flusher
 	uncached   *client.Writer // see flush.Published; nil once the copy has changed again
 }
@@ -260,8 +261,8 @@ func (f *File) setAside() {
 	o.writeFailed = true
 	if d.copy.Dropped() > 0 {
 		f.env.Log.Error("a file that exceeded the staging space did not reach the cluster", "file", f.name())
-	} else {
-		f.preserve(d.copy)
+	} else if path := f.preserve(d.copy); path != "" {
+		f.resendIfSafe(path)
 	}
 
 	f.update(func() {
@@ -274,8 +275,9 @@ func (f *File) setAside() {
 	d.discard()
 }
 
-// preserve leaves a copy of the file in the staging directory, and logs where.
-func (f *File) preserve(copy *staging.Copy) {
+// preserve leaves a copy of the file in the staging directory, and logs where. It returns the path
+// if the copy has the whole file.
+func (f *File) preserve(copy *staging.Copy) string {
 	name := f.name()
 	saved := name
 	if _, gaps := copy.Layout(); gaps.HasRemote() {
@@ -291,5 +293,36 @@ func (f *File) preserve(copy *staging.Copy) {
 	}
 	if err != nil {
 		f.env.Log.Error("cannot durably preserve changes that did not reach the cluster", "file", name, "error", err)
+	}
+
+	if err != nil || saved != name {
+		return ""
+	}
+	return path
+}
+
+// resendIfSafe has the preserved copy at path uploaded later, if its flush may yet succeed. The locks
+// that protected a file would be gone by then. changing is held.
+func (f *File) resendIfSafe(path string) {
+	d, s := f.open.draft, f.BaseStatus()
+	place, _ := f.open.locator.Place()
+	if !d.postponed || d.safety != safe || f.locks.used.Load() || place.Path == "" {
+		return
+	}
+
+	last := f.LastStatus()
+	to := staging.Destination{
+		Path: place.Path, Base: s.File(), Length: d.copy.Length(), ModTime: last.ModTime,
+		Mode: last.PlainMode(), Owner: last.Owner, Group: last.Group,
+	}
+	if f.withdrawn {
+		to.Base = dfs.FileVersion{}
+		if dfs.ACLIn(last.Xattr, dfs.ACLXattr) != nil { // Without it, the mode would admit more users.
+			return
+		}
+	}
+
+	if err := f.env.resender.Add(path, to); err != nil {
+		f.env.Log.Error("an unsent file will not be uploaded", "file", place.Path, "at", path, "error", err)
 	}
 }

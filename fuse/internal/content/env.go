@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/forebay/forebay/fuse/internal/flush"
 	"github.com/forebay/forebay/fuse/internal/handle"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/recovery"
@@ -58,6 +59,7 @@ type Env struct {
 	OnSave func(info Info, save func())
 
 	versions         version.Source
+	resender         flush.Resender
 	pagesEvicted     atomic.Bool // the last small file that was reopened was not in the page cache
 	loggedLockLosses atomic.Int64
 
@@ -70,6 +72,7 @@ type Env struct {
 func NewEnv(cfg Config) *Env {
 	e := &Env{Config: cfg, files: make(map[*inode.Node]*File), active: make(map[*File]uint64)}
 	e.versions.Host, e.versions.Client = cfg.Host, cfg.Client
+	e.resender = flush.Resender{Host: cfg.Host, Client: cfg.Client, Staging: cfg.Staging, Log: cfg.Log}
 
 	e.versions.Options = func(s *dfs.FileStatus) []client.ReadOption {
 		if cfg.BackingFiles == nil {
@@ -82,6 +85,7 @@ func NewEnv(cfg Config) *Env {
 
 // Start starts background work, which runs until ctx ends.
 func (e *Env) Start(ctx context.Context) {
+	e.Host.Go("fuse resend", func() { e.resender.Run(ctx) })
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
 	e.every(ctx, time.Second, "fuse followers", (*File).extendBacking)

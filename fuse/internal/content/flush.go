@@ -46,6 +46,9 @@ func (f *File) flush() error {
 	}
 
 	published, err := f.open.draft.flusher.Flush(context.Background(), flushedFile{f})
+	if d := f.open.draft; d != nil {
+		d.postponed = flush.MaySucceedLater(err)
+	}
 	if d := f.open.draft; d != nil && err != nil &&
 		(dfs.IsKind(err, dfs.ReadOnly) || dfs.IsKind(err, dfs.Stale) || d.copy.Dropped() > 0) {
 		d.refusal = err

@@ -166,9 +166,10 @@ func (f *flush) retry(ctx context.Context, opened *upload) (*Published, error) {
 				"the changes conflict with another client's, and were preserved in the staging directory")
 		case err == nil || f.refused || round == MaxRounds:
 			return published, err
-		case kind == dfs.AlreadyExists && round <= 2:
-			// The file is new, and something else took its path in the under store. The next round
-			// finds that as a newer version, which must not be overwritten.
+		case (kind == dfs.AlreadyExists || (kind == dfs.Unknown && f.replacesBase())) && round <= 2:
+			// Something else took the new file's path in the under store, or the store's reply was
+			// lost. The next round finds any newer version, which must not be overwritten unless it
+			// has the same content.
 			f.responded = true
 			f.concurrent = false
 			f.file.Pending().Changes.Rewritten = true
@@ -188,6 +189,13 @@ func (f *flush) retry(ctx context.Context, opened *upload) (*Published, error) {
 		// Resync with the under store, in case the conflicting change was made there.
 		_, _ = f.Client.Stat(ctx, string(u.path), client.WithSyncInterval(0))
 	}
+}
+
+// replacesBase reports whether the flush can be repeated over its own result without appending
+// anything twice.
+func (f *flush) replacesBase() bool {
+	ch := f.file.Pending().Changes
+	return relationOf(ch) == version.Replaces && !ch.HasTail()
 }
 
 // begin opens a write of the file at its current path. It returns no upload and no error if this

@@ -2,8 +2,8 @@
 //
 // A [Copy] stores the bytes that were written, and refers to the version that it was made from for
 // the others. The [Dir] limits the total size of the copies, and preserves those that could not be
-// flushed. It never removes those unsent files, and refuses new writes when they reach a bound. The
-// package never contacts the cluster.
+// flushed. Those unsent files stay until they are uploaded, and it refuses new writes when they
+// reach a bound. The package never contacts the cluster.
 package staging
 
 import (

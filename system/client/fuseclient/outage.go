@@ -10,10 +10,13 @@ import (
 // knownStatusTimeout is how long StatOrKnown waits for the masters. It outlasts a failover.
 const knownStatusTimeout = 3 * time.Second
 
-// WaitForMasters sets whether the client's timeout is suspended while the masters are down or
-// overloaded, as on a hard NFS mount. It also affects the operations in progress, and all clients
-// that were derived from the same one.
-func (c *Client) WaitForMasters(wait bool) { c.view.Conn.WaitForMasters.Store(wait) }
+// SetHard sets whether the client's timeout is suspended while the masters are down or overloaded,
+// or an under store is away, as on a hard NFS mount. It also affects the operations in progress,
+// and all clients that were derived from the same one.
+func (c *Client) SetHard(hard bool) { c.view.Conn.Hard.Store(hard) }
+
+// StoreOutage returns why an operation has lately waited for an under store, or nil.
+func (c *Client) StoreOutage() error { return c.view.Conn.StoreOutage() }
 
 // Outage returns for how long no master has served the client, and the latest error. The error is
 // nil if there is no outage.

@@ -126,5 +126,5 @@ func WrapStore(h host.Host, s ufs.Store, c *ufs.Counters, limits ufs.ThrottleOpt
 	if limits != (ufs.ThrottleOptions{}) {
 		s = ufs.Throttle(h, s, limits)
 	}
-	return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{}))
+	return ufs.Final(ufs.Retry(h, s, ufs.RetryOptions{ProbeInterval: time.Second}))
 }

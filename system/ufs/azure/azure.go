@@ -29,6 +29,7 @@ const maxParts = 50_000
 
 // bucket implements objectstore.Bucket for a container.
 type bucket struct {
+	objectstore.Succession
 	h         host.Host
 	client    *container.Client
 	transport *http.Transport

@@ -57,18 +57,23 @@ func (b *bucket) Put(ctx context.Context, key string, body *objectstore.Body, c 
 type upload struct {
 	*bucket
 	blobProperties
-	blob *blockblob.Client
-	id   string
+	key string
+	id  string
 }
 
 func (b *bucket) NewUpload(_ context.Context, key string, p dfs.Properties) (objectstore.Upload, error) {
-	return upload{b, b.blobPropertiesFor(p), b.client.NewBlockBlobClient(key), rand.Text()}, b.readOnly
+	return upload{b, b.blobPropertiesFor(p), key, rand.Text()}, b.readOnly
+}
+
+// blob returns a client with the newest credentials.
+func (u upload) blob() *blockblob.Client {
+	return objectstore.Latest(u.bucket).client.NewBlockBlobClient(u.key)
 }
 
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
 	id := base64.StdEncoding.EncodeToString(fmt.Appendf(nil, "%s-%09d", u.id, number))
 	sum := md5.Sum(data)
-	_, err := u.blob.StageBlock(ctx, id, streaming.NopCloser(bytes.NewReader(data)),
+	_, err := u.blob().StageBlock(ctx, id, streaming.NopCloser(bytes.NewReader(data)),
 		&blockblob.StageBlockOptions{
 			CPKScopeInfo: u.scope, TransactionalValidation: blob.TransferValidationTypeMD5(sum[:]),
 		})
@@ -83,7 +88,7 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Co
 		ids[i] = part.ETag
 	}
 
-	r, err := u.blob.CommitBlockList(withoutRetries(ctx), ids, &blockblob.CommitBlockListOptions{
+	r, err := u.blob().CommitBlockList(withoutRetries(ctx), ids, &blockblob.CommitBlockListOptions{
 		HTTPHeaders: u.headers, Metadata: u.metadata, Tags: u.tags, Tier: u.tier, CPKScopeInfo: u.scope,
 		AccessConditions: conditions(c),
 	})
@@ -92,7 +97,7 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Co
 
 // IsPublishedAs reports whether the blob consists of this upload's blocks.
 func (u upload) IsPublishedAs(ctx context.Context, parts []objectstore.Part, o objectstore.Object) (bool, error) {
-	list, err := u.blob.GetBlockList(ctx, blockblob.BlockListTypeCommitted, nil)
+	list, err := u.blob().GetBlockList(ctx, blockblob.BlockListTypeCommitted, nil)
 	blocks := list.CommittedBlocks
 	own := len(blocks) == len(parts) && valueOf(blocks[0].Name) == parts[0].ETag
 	return own && versionOf(list.ETag) == o.Version, err

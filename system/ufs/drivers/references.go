@@ -193,6 +193,7 @@ func (r *reloadingStore) reopenIfChanged(release func()) {
 	}
 
 	r.inUse = values
+	ufs.ContinueWith(r.Unwrap(), s)
 	_ = r.replace(s).Close() // A remote store lets calls in progress finish.
 }
 
@@ -228,7 +229,33 @@ func (r *reloadingStore) Open(ctx context.Context, path string, offset, length i
 }
 
 func (r *reloadingStore) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
-	return r.get(ctx).Create(ctx, path, o)
+	w, err := r.get(ctx).Create(ctx, path, o)
+	if err != nil {
+		return nil, err
+	}
+	return &reloadingWriter{w, r, ctx}, nil
+}
+
+// reloadingWriter checks for new credentials before each step of an upload.
+type reloadingWriter struct {
+	ufs.Writer
+	r   *reloadingStore
+	ctx context.Context
+}
+
+func (w *reloadingWriter) Write(p []byte) (int, error) {
+	w.r.get(w.ctx)
+	return w.Writer.Write(p)
+}
+
+func (w *reloadingWriter) Prepare(ctx context.Context) (string, error) {
+	w.r.get(ctx)
+	return w.Writer.Prepare(ctx)
+}
+
+func (w *reloadingWriter) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, error) {
+	w.r.get(ctx)
+	return w.Writer.Commit(ctx, o)
 }
 
 func (r *reloadingStore) Remove(ctx context.Context, path string) error {

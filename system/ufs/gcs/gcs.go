@@ -32,6 +32,7 @@ const maxParts = 1 << 20
 
 // bucket implements objectstore.Bucket.
 type bucket struct {
+	objectstore.Succession
 	options
 	name      string
 	prefix    string

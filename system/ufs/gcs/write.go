@@ -133,7 +133,7 @@ func (u *upload) Prepare(ctx context.Context, _ []objectstore.Part) (string, err
 
 func (u *upload) Complete(ctx context.Context, _ []objectstore.Part, c ufs.Condition) (string, error) {
 	destination, kmsKey := u.newObject(u.key, u.properties)
-	call := u.objects.Compose(u.name, u.key, &storage.ComposeRequest{
+	call := objectstore.Latest(u.bucket).objects.Compose(u.name, u.key, &storage.ComposeRequest{
 		Destination:   destination,
 		SourceObjects: []*storage.ComposeRequestSourceObjects{{Name: u.hiddenKey}},
 	}).Context(ctx)
@@ -171,7 +171,7 @@ func (u *upload) Abort(ctx context.Context) error {
 
 // deleteHidden names the generation, so that a bucket with versions does not keep it.
 func (u *upload) deleteHidden(ctx context.Context) error {
-	call := u.objects.Delete(u.name, u.hiddenKey).Context(ctx)
+	call := objectstore.Latest(u.bucket).objects.Delete(u.name, u.hiddenKey).Context(ctx)
 	if u.hidden != nil {
 		call.Generation(u.hidden.Generation)
 	}

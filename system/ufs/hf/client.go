@@ -85,7 +85,7 @@ func origin(u *url.URL) [3]string {
 // get returns a response with the status 200 or 206, whose body the caller must close.
 func (c *client) get(ctx context.Context, r request) (*http.Response, error) {
 	for attempt := 1; ; attempt++ {
-		if err := r.pause.wait(ctx, c.h); err != nil {
+		if err := r.pause.wait(ctx, c.h, r.byteRange != ""); err != nil {
 			return nil, err
 		}
 

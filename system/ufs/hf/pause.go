@@ -16,6 +16,9 @@ import (
 // maxPause is the length of the hub's rate-limit window.
 const maxPause = 5 * time.Minute
 
+// maxReadPause is the longest pause that a read waits out in the driver.
+const maxReadPause = 10 * time.Second
+
 // pause delays the requests of one rate limit for as long as the server has asked. It is safe for
 // concurrent use.
 type pause struct {
@@ -31,8 +34,9 @@ func (p *pause) extend(until time.Time) {
 	}
 }
 
-// wait blocks until the pause is over. It returns Unavailable at once if ctx would end before that.
-func (p *pause) wait(ctx context.Context, h host.Host) error {
+// wait blocks until the pause is over. It returns Unavailable at once if ctx would end before that,
+// or if a read would wait for long: its client must learn why it gets no data.
+func (p *pause) wait(ctx context.Context, h host.Host, isRead bool) error {
 	p.mu.Lock()
 	until := p.until
 	p.mu.Unlock()
@@ -41,7 +45,9 @@ func (p *pause) wait(ctx context.Context, h host.Host) error {
 	if left <= 0 {
 		return nil
 	}
-	if deadline, has := ctx.Deadline(); has && deadline.Before(until) {
+
+	deadline, has := ctx.Deadline()
+	if (has && deadline.Before(until)) || (isRead && left > maxReadPause) {
 		return errorf(dfs.Unavailable, "the hub is busy or its rate limit is reached, for another %v: %s",
 			left.Round(time.Second), rateRemedy)
 	}

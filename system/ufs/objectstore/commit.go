@@ -37,7 +37,7 @@ type commit struct {
 func (s *Store) putCommit(body *Body) *commit {
 	c := &commit{s: s}
 	c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
-		return s.bucket.Put(ctx, c.key, body, condition)
+		return s.bucket().Put(ctx, c.key, body, condition)
 	}
 	c.isOwn = func(ctx context.Context, o Object) (bool, error) { return s.hasBody(ctx, o, body) }
 	return c
@@ -80,13 +80,13 @@ func (c *commit) attempt(ctx context.Context, condition ufs.Condition) (string, 
 	if err == nil {
 		return version, nil
 	}
-	if requests.mayHaveApplied(c.s.bucket, err) {
+	if requests.mayHaveApplied(c.s.bucket(), err) {
 		c.uncertain = true
 	}
 
-	kind, _ := Classify(c.s.bucket, err)
+	kind, _ := Classify(c.s.bucket(), err)
 	refused := (conditional && kind == dfs.Conflict) || (condition.Fingerprint != "" && kind == dfs.NotFound)
-	if c.uncertain && !IsTransient(c.s.bucket, err) {
+	if c.uncertain && !IsTransient(c.s.bucket(), err) {
 		// The server may have rejected this request because an earlier one has succeeded.
 		if version, err := c.check(ctx, condition); version != "" || err != nil {
 			return version, err
@@ -159,7 +159,7 @@ func (s *Store) hasBody(ctx context.Context, o Object, body *Body) (bool, error)
 		return true, nil
 	}
 
-	r, version, err := s.bucket.Get(ctx, o.Key, 0, o.Size)
+	r, version, err := s.bucket().Get(ctx, o.Key, 0, o.Size)
 	if err != nil {
 		return false, err
 	}

@@ -97,7 +97,7 @@ func (s *Store) measure(ctx context.Context, uploads bool) (ufs.Enforcement, err
 	// Concurrent tests must not share a key. But if objects cannot be deleted, each test would then
 	// leave one behind.
 	p := &conditionProbe{s: s, key: s.key(probePrefix + "conditions")}
-	if _, err := s.bucket.Put(ctx, p.key, &Body{}, ufs.Condition{}); err != nil {
+	if _, err := s.bucket().Put(ctx, p.key, &Body{}, ufs.Condition{}); err != nil {
 		return ufs.Enforcement{}, s.convertForBucket(err, opMeasure, p.key)
 	}
 
@@ -137,7 +137,7 @@ func (p *conditionProbe) run(ctx context.Context, uploads bool) (e ufs.Enforceme
 	} else {
 		e.Missing = p.refusesPut(ctx, wrong)
 		if e.Missing {
-			_, p.err = p.s.bucket.Put(ctx, p.key, &Body{}, ufs.Condition{})
+			_, p.err = p.s.bucket().Put(ctx, p.key, &Body{}, ufs.Condition{})
 		}
 	}
 
@@ -145,12 +145,12 @@ func (p *conditionProbe) run(ctx context.Context, uploads bool) (e ufs.Enforceme
 	e.Fingerprint = p.refusesPut(ctx, wrong)
 	if uploads && (e.Absent || e.Fingerprint) {
 		e.Large = (!e.Absent || p.refusesUpload(ctx, absent)) && (!e.Fingerprint || p.refusesUpload(ctx, wrong))
-		_, rewrites := p.s.bucket.(Rewriter)
+		_, rewrites := p.s.bucket().(Rewriter)
 		e.Target = rewrites || p.refusesCopy(ctx, absent)
 	}
 
 	if p.mayDelete {
-		e.Source = p.refuses(dfs.Conflict, func() error { return p.s.bucket.Delete(ctx, p.key, wrongVersion) })
+		e.Source = p.refuses(dfs.Conflict, func() error { return p.s.bucket().Delete(ctx, p.key, wrongVersion) })
 	}
 	return e
 }
@@ -166,7 +166,7 @@ func (p *conditionProbe) refuses(also dfs.Kind, send func() error) bool {
 	if err == nil {
 		return false
 	}
-	if kind, _ := Classify(p.s.bucket, err); kind != dfs.Conflict && kind != also {
+	if kind, _ := Classify(p.s.bucket(), err); kind != dfs.Conflict && kind != also {
 		p.err = err
 	}
 	return p.err == nil
@@ -174,16 +174,16 @@ func (p *conditionProbe) refuses(also dfs.Kind, send func() error) bool {
 
 func (p *conditionProbe) refusesPut(ctx context.Context, c ufs.Condition) bool {
 	return p.refuses(dfs.NotFound, func() error {
-		_, err := p.s.bucket.Put(ctx, p.key, &Body{}, c)
+		_, err := p.s.bucket().Put(ctx, p.key, &Body{}, c)
 		return err
 	})
 }
 
 func (p *conditionProbe) refusesCopy(ctx context.Context, c ufs.Condition) bool {
 	return p.refuses(dfs.Conflict, func() error {
-		source, err := p.s.bucket.Head(ctx, p.key)
+		source, err := p.s.bucket().Head(ctx, p.key)
 		if err == nil {
-			_, err = p.s.bucket.Copy(ctx, source, p.key, c)
+			_, err = p.s.bucket().Copy(ctx, source, p.key, c)
 		}
 		return err
 	})
@@ -191,7 +191,7 @@ func (p *conditionProbe) refusesCopy(ctx context.Context, c ufs.Condition) bool 
 
 func (p *conditionProbe) refusesUpload(ctx context.Context, c ufs.Condition) bool {
 	return p.refuses(dfs.Conflict, func() error {
-		upload, err := p.s.bucket.NewUpload(ctx, p.key, dfs.Properties{})
+		upload, err := p.s.bucket().NewUpload(ctx, p.key, dfs.Properties{})
 		if err != nil {
 			return err
 		}
@@ -214,7 +214,7 @@ func (p *conditionProbe) refusesUpload(ctx context.Context, c ufs.Condition) boo
 // remains in a directory if deletes are denied.
 func (s *Store) CheckWrite(ctx context.Context, dir string, data []byte) error {
 	key := s.dirKey(dir) + probePrefix + "write"
-	if _, err := s.bucket.Put(ctx, key, &Body{Data: data}, ufs.Condition{}); err != nil {
+	if _, err := s.bucket().Put(ctx, key, &Body{Data: data}, ufs.Condition{}); err != nil {
 		return s.convertForBucket(err, "test write access", key)
 	}
 

@@ -46,7 +46,7 @@ type copyOptions struct {
 // AlreadyExists or Stale if the condition does not hold.
 func (s *Store) copy(ctx context.Context, from, to string, o copyOptions) (source Object, version string, err error) {
 	conditional := o.condition != ufs.Condition{}
-	rewriter, _ := s.bucket.(Rewriter)
+	rewriter, _ := s.bucket().(Rewriter)
 	rewrites := conditional && rewriter != nil
 	if !rewrites || !o.small {
 		source, err = s.head(ctx, opCopy, from)
@@ -70,7 +70,7 @@ func (s *Store) copy(ctx context.Context, from, to string, o copyOptions) (sourc
 
 	c := &commit{s: s, checkFirst: true}
 	c.send = func(ctx context.Context, condition ufs.Condition) (string, error) {
-		return s.bucket.Copy(ctx, source, to, condition)
+		return s.bucket().Copy(ctx, source, to, condition)
 	}
 
 	version, err = s.commitCopy(ctx, c, source, to, o)
@@ -136,7 +136,7 @@ func (s *Store) rewrite(ctx context.Context, b Rewriter, from, to string, o copy
 // copyPartBytes returns the size of the parts in which source is copied, or 0 if it is copied in
 // one request. If inParts is set, one request is not an option.
 func (s *Store) copyPartBytes(source Object, inParts bool) int64 {
-	copier, ok := s.bucket.(MultipartCopier)
+	copier, ok := s.bucket().(MultipartCopier)
 	if !ok {
 		return 0
 	}
@@ -158,7 +158,7 @@ func (s *Store) copyInParts(
 	ctx context.Context, source Object, to string, partBytes int64, o copyOptions,
 ) (version string, err error) {
 	upload, record, err := s.newRecordedUpload(ctx, to, func(ctx context.Context) (Upload, error) {
-		return s.bucket.(MultipartCopier).NewCopy(ctx, source, to)
+		return s.bucket().(MultipartCopier).NewCopy(ctx, source, to)
 	})
 	if err != nil {
 		return "", s.convert(err, opCopy, source.Key)
@@ -232,7 +232,7 @@ func (s *Store) sameContent(ctx context.Context, a, b Object) (bool, error) {
 
 	var sums [2][]byte
 	for i, o := range []Object{a, b} {
-		content, version, err := s.bucket.Get(ctx, o.Key, 0, o.Size)
+		content, version, err := s.bucket().Get(ctx, o.Key, 0, o.Size)
 		if err != nil {
 			return false, err
 		}

@@ -20,7 +20,7 @@ func (s *Store) delete(ctx context.Context, op, key string) error {
 // deleteVersion is like delete, but asks the server to keep an object that does not have the given
 // version, unless that is empty. That the server keeps it is not an error.
 func (s *Store) deleteVersion(ctx context.Context, op, key, version string) error {
-	err := s.convert(s.bucket.Delete(ctx, key, version), op, key)
+	err := s.convert(s.bucket().Delete(ctx, key, version), op, key)
 	if dfs.IsKind(err, dfs.NotFound) || (version != "" && dfs.IsKind(err, dfs.Conflict)) {
 		return nil
 	}
@@ -31,12 +31,12 @@ func (s *Store) deleteVersion(ctx context.Context, op, key, version string) erro
 // ufs.RemovalError.
 func (s *Store) removeObject(ctx context.Context, path string, e ufs.Entry) error {
 	var requests requestTrace
-	cause := s.bucket.Delete(requests.attach(ctx), s.key(path), "")
+	cause := s.bucket().Delete(requests.attach(ctx), s.key(path), "")
 	err := s.convert(cause, "remove", s.key(path))
 	switch {
 	case err == nil || dfs.IsKind(err, dfs.NotFound):
 		return nil
-	case requests.mayHaveApplied(s.bucket, cause):
+	case requests.mayHaveApplied(s.bucket(), cause):
 		return withCause(err, &ufs.RemovalError{Entry: e, Hashed: s.cfg.MD5Versions})
 	}
 	return err
@@ -44,7 +44,7 @@ func (s *Store) removeObject(ctx context.Context, path string, e ufs.Entry) erro
 
 // deleteHidden deletes one of Forebay's own objects, and tries to leave no old version of it.
 func (s *Store) deleteHidden(ctx context.Context, key string) error {
-	if purger, ok := s.bucket.(VersionPurger); ok && purger.PurgeVersions(ctx, key) {
+	if purger, ok := s.bucket().(VersionPurger); ok && purger.PurgeVersions(ctx, key) {
 		return nil
 	}
 	return s.delete(ctx, "remove", key)
@@ -76,7 +76,7 @@ func (s *Store) RemoveFiles(ctx context.Context, paths []string) error {
 // each object is passed to deleteVersion.
 func (s *Store) deleteObjects(ctx context.Context, op string, objects []Object, batch bool) []error {
 	errs := make([]error, len(objects))
-	if deleter, ok := s.bucket.(BatchDeleter); ok && batch && len(objects) > 1 {
+	if deleter, ok := s.bucket().(BatchDeleter); ok && batch && len(objects) > 1 {
 		keys := make([]string, len(objects))
 		for i, o := range objects {
 			keys[i] = o.Key

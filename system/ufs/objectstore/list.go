@@ -19,7 +19,7 @@ const (
 // page sends one request for a listing. If ctx ends it returns the context's error, which some
 // libraries report as a network error.
 func (s *Store) page(ctx context.Context, q Query) (Page, error) {
-	page, err := s.bucket.List(ctx, q)
+	page, err := s.bucket().List(ctx, q)
 	if ctx.Err() != nil {
 		err = ctx.Err()
 	}

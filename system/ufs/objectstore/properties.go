@@ -21,7 +21,7 @@ type Tagger interface {
 // Tags implements ufs.Tagger.
 func (s *Store) Tags(ctx context.Context, path string) (map[string]string, error) {
 	const op = "read tags"
-	tagger, ok := s.bucket.(Tagger)
+	tagger, ok := s.bucket().(Tagger)
 	if !ok {
 		return nil, ufs.ErrNoTags(path)
 	}
@@ -36,7 +36,7 @@ func (s *Store) Tags(ctx context.Context, path string) (map[string]string, error
 // SetTags implements ufs.Tagger.
 func (s *Store) SetTags(ctx context.Context, path string, tags map[string]string) error {
 	const op = "set tags"
-	tagger, ok := s.bucket.(Tagger)
+	tagger, ok := s.bucket().(Tagger)
 	if !ok {
 		return ufs.ErrNoTags(path)
 	}

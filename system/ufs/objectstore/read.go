@@ -35,7 +35,7 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 		return s.openEmpty(ctx, path, maxOffset)
 	}
 
-	body, version, err := s.bucket.Get(ctx, s.key(path), offset, min(length, maxOffset-offset))
+	body, version, err := s.bucket().Get(ctx, s.key(path), offset, min(length, maxOffset-offset))
 	if err == nil {
 		return &reader{s: s, path: path, body: body, left: length, fingerprint: version}, nil
 	}

@@ -311,7 +311,7 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 		return nil
 	}
 
-	body, _, err := r.s.bucket.Get(ctx, r.markKey(), 0, 2*maxKeyBytes)
+	body, _, err := r.s.bucket().Get(ctx, r.markKey(), 0, 2*maxKeyBytes)
 	if err = r.s.convert(err, opRename, r.markKey()); dfs.IsKind(err, dfs.NotFound) ||
 		dfs.IsKind(err, dfs.NotDirectory) {
 		return nil
@@ -331,7 +331,7 @@ func (r *directoryRename) readMark(ctx context.Context) error {
 
 // enter records that the rename has reached phase p.
 func (r *directoryRename) enter(ctx context.Context, p phase) error {
-	_, err := r.s.bucket.Put(ctx, r.markKey(), &Body{Data: r.mark(p)}, ufs.Condition{})
+	_, err := r.s.bucket().Put(ctx, r.markKey(), &Body{Data: r.mark(p)}, ufs.Condition{})
 	if err == nil {
 		r.phase = p
 	}
@@ -620,7 +620,7 @@ func (r *directoryRename) deleteAll(
 ) error {
 	remove := func(objects []Object) error {
 		batch := !spareChanged
-		if _, ok := r.s.bucket.(BatchDeleter); ok && spareChanged && len(objects) > deleteParallelism {
+		if _, ok := r.s.bucket().(BatchDeleter); ok && spareChanged && len(objects) > deleteParallelism {
 			e, err := r.s.measure(ctx, false)
 			batch = err == nil && !e.Source
 		}

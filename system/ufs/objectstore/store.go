@@ -53,7 +53,7 @@ const maxKeyBytes = 1024
 // Store is a bucket, or a prefix within one. It is safe for concurrent use.
 type Store struct {
 	h      host.Host
-	bucket Bucket
+	opened Bucket // see Latest
 	cfg    Config
 	prefix string // "" or "a/b/"
 
@@ -72,7 +72,7 @@ type Store struct {
 
 // New returns the store at cfg.Prefix in b without sending a request. Drivers call Open.
 func New(h host.Host, b Bucket, cfg Config) *Store {
-	s := &Store{h: h, bucket: b, cfg: cfg, partMemory: host.NewSemaphore(h, maxPartsInFlightBytes)}
+	s := &Store{h: h, opened: b, cfg: cfg, partMemory: host.NewSemaphore(h, maxPartsInFlightBytes)}
 	s.rewriteMemory = host.NewSemaphore(h, maxRewritingBytes)
 	s.measured.running = host.NewSemaphore(h, 1)
 	s.nextSweep.Store(h.Now().Add(firstSweepDelay).UnixNano())
@@ -115,7 +115,7 @@ func explainMissingBucket(b Bucket, err error, as dfs.Kind) error {
 
 // Close implements ufs.Store. It closes idle connections; open streams keep theirs.
 func (s *Store) Close() error {
-	s.bucket.Close()
+	s.opened.Close()
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (s *Store) Close() error {
 // It lets tests act as another program.
 func BucketOf(s ufs.Store) (b Bucket, prefix string) {
 	if inner, ok := ufs.As[interface{ self() *Store }](s); ok {
-		return inner.self().bucket, inner.self().prefix
+		return inner.self().bucket(), inner.self().prefix
 	}
 	return nil, ""
 }
@@ -137,18 +137,18 @@ func (s *Store) convert(err error, op, key string) error {
 	if err == nil || (errors.As(err, &already) && already.Op != "") {
 		return err
 	}
-	kind, detail := Classify(s.bucket, err)
+	kind, detail := Classify(s.bucket(), err)
 	return &dfs.Error{Kind: kind, Op: op, Path: s.cfg.URI + "/" + key, Detail: detail, Err: err}
 }
 
 // convertForBucket is convert for a request that needs no existing key, such as a listing. A
 // missing bucket is then an outage, and must not be taken for a missing key.
 func (s *Store) convertForBucket(err error, op, key string) error {
-	return s.convert(explainMissingBucket(s.bucket, err, dfs.UnderStore), op, key)
+	return s.convert(explainMissingBucket(s.bucket(), err, dfs.UnderStore), op, key)
 }
 
 func (s *Store) head(ctx context.Context, op, key string) (Object, error) {
-	o, err := s.bucket.Head(ctx, key)
+	o, err := s.bucket().Head(ctx, key)
 	return o, s.convert(err, op, key)
 }
 
@@ -295,7 +295,7 @@ func (s *Store) Mkdir(ctx context.Context, path string, a ufs.Attributes) error 
 
 // putMarker writes the empty object that represents a directory. It is idempotent.
 func (s *Store) putMarker(ctx context.Context, op, path string) error {
-	_, err := s.bucket.Put(ctx, s.dirKey(path), &Body{}, ufs.Condition{})
+	_, err := s.bucket().Put(ctx, s.dirKey(path), &Body{}, ufs.Condition{})
 	return s.convertForBucket(err, op, s.dirKey(path))
 }
 

@@ -108,7 +108,7 @@ func (s *Store) RecordUpload(ctx context.Context, key, id string) (drop func()) 
 func (s *Store) keepRecord(ctx context.Context, r *uploadRecord) {
 	if now := s.h.Now(); r.at != "" && now.Sub(r.written) >= sweepInterval {
 		content, _ := json.Marshal(r) // Strings can always be encoded.
-		if _, err := s.bucket.Put(ctx, r.at, &Body{Data: content}, ufs.Condition{}); !IsTransient(s.bucket, err) {
+		if _, err := s.bucket().Put(ctx, r.at, &Body{Data: content}, ufs.Condition{}); !IsTransient(s.bucket(), err) {
 			r.written = now
 		}
 	}
@@ -154,12 +154,12 @@ func (s *Store) sweep(ctx context.Context) {
 // abortRecorded aborts the upload whose record has the given key, and reports whether it is gone.
 func (s *Store) abortRecorded(ctx context.Context, key string) bool {
 	const maxRecordBytes = 16 << 10
-	aborter, ok := s.bucket.(UploadAborter)
+	aborter, ok := s.bucket().(UploadAborter)
 	if !ok {
 		return false
 	}
 
-	body, _, err := s.bucket.Get(ctx, key, 0, maxRecordBytes)
+	body, _, err := s.bucket().Get(ctx, key, 0, maxRecordBytes)
 	if err != nil {
 		return false
 	}

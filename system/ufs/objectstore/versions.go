@@ -64,7 +64,7 @@ func needing(permission string, err error) error {
 // looks up one version, because each of these needs its own permission.
 func (s *Store) KeepsVersions(ctx context.Context) (bool, error) {
 	const op = "check versioning"
-	b, ok := s.bucket.(VersionedBucket)
+	b, ok := s.bucket().(VersionedBucket)
 	if !ok {
 		return false, nil
 	}
@@ -100,7 +100,7 @@ func (s *Store) KeepsVersions(ctx context.Context) (bool, error) {
 
 // FindVersions implements ufs.Versioner.
 func (s *Store) FindVersions(ctx context.Context, objects []ufs.ObjectVersion) ([]ufs.ObjectVersion, error) {
-	b, ok := s.bucket.(VersionedBucket)
+	b, ok := s.bucket().(VersionedBucket)
 	if !ok {
 		return nil, ufs.ErrNoVersions(s.cfg.URI)
 	}
@@ -194,7 +194,7 @@ func (s *versionSearch) visit(v ListedVersion) {
 
 // OpenVersion implements ufs.Versioner with one ranged GET, plus a HEAD for a range past the end.
 func (s *Store) OpenVersion(ctx context.Context, path, id string, offset, length int64) (io.ReadCloser, error) {
-	b, ok := s.bucket.(VersionedBucket)
+	b, ok := s.bucket().(VersionedBucket)
 	if !ok {
 		return nil, ufs.ErrNoVersions(path)
 	}
@@ -228,7 +228,7 @@ func (s *Store) OpenVersion(ctx context.Context, path, id string, offset, length
 // VersionStorage implements ufs.Versioner.
 func (s *Store) VersionStorage(ctx context.Context, path, id string) (dfs.Storage, error) {
 	const op = "stat"
-	b, ok := s.bucket.(VersionedBucket)
+	b, ok := s.bucket().(VersionedBucket)
 	if !ok {
 		return dfs.Storage{}, ufs.ErrNoVersions(path)
 	}

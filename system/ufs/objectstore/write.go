@@ -159,7 +159,7 @@ func (w *writer) startUpload(ctx context.Context) error {
 
 	key := w.s.key(w.path)
 	upload, record, err := w.s.newRecordedUpload(ctx, key, func(ctx context.Context) (Upload, error) {
-		return w.s.bucket.NewUpload(ctx, key, properties)
+		return w.s.bucket().NewUpload(ctx, key, properties)
 	})
 	if err != nil {
 		return w.s.convertForBucket(err, "write", key)

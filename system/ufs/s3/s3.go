@@ -30,6 +30,7 @@ const (
 
 // bucket implements objectstore.Bucket.
 type bucket struct {
+	objectstore.Succession
 	h         host.Host
 	name      string
 	endpoint  string

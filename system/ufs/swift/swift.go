@@ -30,6 +30,7 @@ const maxParts = 1000
 
 // bucket implements objectstore.Bucket for a container.
 type bucket struct {
+	objectstore.Succession
 	h          host.Host
 	connection *swift.Connection
 	transport  *http.Transport
@@ -108,6 +109,7 @@ func (b *bucket) Close() { b.transport.CloseIdleConnections() }
 // call sends a request, and renews the token if it has expired. Unless r.NoResponse is set, the
 // caller must close the response's body.
 func (b *bucket) call(ctx context.Context, r swift.RequestOpts) (*http.Response, error) {
+	b = objectstore.Latest(b)
 	address, err := b.connection.GetStorageUrl(ctx)
 	if statusOf(err) == http.StatusNotFound {
 		return nil, ufs.InvalidOption("auth_url", "the server does not know this URL")

@@ -37,7 +37,7 @@ func (c *Client) ReadManifest(ctx context.Context, q *pb.ReadManifestRequest) (*
 			return nil, err
 		}
 		if ended := retry.Wait(ctx, err); ended != nil {
-			return nil, dfs.Errorf(dfs.KindOf(ended), "read manifest", "", "no worker has served it: %v", err)
+			return nil, dfs.Wrap(session.GaveUp(ended, err), "read manifest", "")
 		}
 	}
 }

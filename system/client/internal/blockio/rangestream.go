@@ -55,10 +55,15 @@ func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequ
 	page := rpc.NewReadPage()
 	page.InFrames = true
 
+	store := storeUser{worker: stub}
+	if request.File.GetPersisted() {
+		store.mount = request.File.MountId
+	}
+
 	s := &rangeStream{
 		c: c, content: t, request: request, worker: w, stream: stream, cancel: cancel,
 		page: page,
-		next: request.Offset, end: request.Offset + request.Length, stall: c.newStallDetector(inner, cancel),
+		next: request.Offset, end: request.Offset + request.Length, stall: c.newStallDetector(inner, cancel, store),
 	}
 	return s, nil
 }

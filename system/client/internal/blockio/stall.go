@@ -5,8 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 // stallDetector cancels a data stream whose worker makes no progress although its connection is
@@ -16,19 +17,37 @@ import (
 // goroutine checks at intervals of half of Config.Timeout whether the same step is still in
 // progress, and cancels the stream after limit such intervals. Polling is cheaper than a timer per
 // chunk.
+//
+// A stream that needs an under store may be silent because that store is away, so the detector asks
+// the worker. Such a stream waits for as long as any other operation waits for a store.
 type stallDetector struct {
-	h        host.Host
+	c        *engine
+	store    storeUser
 	interval time.Duration
 	cancel   context.CancelFunc // cancels the stream
 
 	steps   atomic.Uint64 // odd while a step is in progress
 	limit   atomic.Int64  // the number of intervals that a step may take
 	stalled atomic.Bool   // the stream was canceled for a stall
+	// storeAway is set before stalled, if the stream has waited too long for its under store.
+	storeAway atomic.Bool
 }
 
+// storeUser names the worker of a stream, and the under-store mount that it may need, or 0.
+type storeUser struct {
+	worker pb.DataClient
+	mount  uint64
+}
+
+// checkStoreTimeout is how long a worker may take to say whether its under store is away.
+const checkStoreTimeout = 5 * time.Second
+
+var errStoreAway = dfs.Errorf(dfs.StoreUnavailable, "reach the under store", "",
+	"it fails or does not respond: see 'forebay admin doctor'")
+
 // newStallDetector starts monitoring a stream until ctx ends. cancel must cancel the stream.
-func (c *engine) newStallDetector(ctx context.Context, cancel context.CancelFunc) *stallDetector {
-	w := &stallDetector{h: c.Host, interval: max(c.Config.Timeout/2, time.Millisecond), cancel: cancel}
+func (c *engine) newStallDetector(ctx context.Context, cancel context.CancelFunc, store storeUser) *stallDetector {
+	w := &stallDetector{c: c, store: store, interval: max(c.Config.Timeout/2, time.Millisecond), cancel: cancel}
 	w.limit.Store(1)
 	c.Host.Go("stall-detector", func() { w.run(ctx) })
 	return w
@@ -45,16 +64,31 @@ func (w *stallDetector) during(step func() error) error {
 // run polls until ctx ends, and cancels the stream if the same operation stays in progress for
 // w.limit intervals.
 func (w *stallDetector) run(ctx context.Context) {
-	before, silent := uint64(0), int64(0)
-	for w.h.Sleep(ctx, w.interval) == nil {
+	var before uint64
+	var silent, failing int64 // in intervals
+	for w.c.Host.Sleep(ctx, w.interval) == nil {
 		now := w.steps.Load()
 		if now%2 == 0 || now != before {
-			before, silent = now, 0
+			before, silent, failing = now, 0, 0
 			continue
 		}
 
-		silent++
-		if silent >= w.limit.Load() {
+		_, bounded := ctx.Deadline()
+		store := w.checkStore(ctx)
+		switch away := store.GetFailing() || store.GetSilent(); {
+		case w.steps.Load() != now:
+		case away && (bounded || w.c.Hard.Load()):
+			w.c.NoteStoreOutage(errStoreAway)
+			silent = -1 // The stream gets a whole interval after the store's return.
+		case store.GetFailing():
+			failing++
+		default:
+			silent++
+		}
+
+		timedOut := time.Duration(failing)*w.interval >= w.c.Config.Timeout
+		if timedOut || silent >= w.limit.Load() {
+			w.storeAway.Store(timedOut)
 			w.stalled.Store(true)
 			w.cancel()
 			return
@@ -62,8 +96,23 @@ func (w *stallDetector) run(ctx context.Context) {
 	}
 }
 
-// stalledError returns the retryable error for a stalled worker.
-func stalledError(op, address, did string, w *stallDetector) *dfs.Error {
+// checkStore returns nil if the stream needs no under store, or the worker does not respond.
+func (w *stallDetector) checkStore(ctx context.Context) *pb.CheckStoreResponse {
+	if w.store.mount == 0 {
+		return nil
+	}
+
+	ctx, cancel := w.c.Host.WithTimeout(ctx, min(checkStoreTimeout, w.interval))
+	defer cancel()
+	response, _ := w.store.worker.CheckStore(ctx, &pb.CheckStoreRequest{MountId: w.store.mount})
+	return response
+}
+
+// stalledError returns the error for a canceled stream. It is retryable if the worker has stalled.
+func stalledError(op, address, did string, w *stallDetector) error {
+	if w.storeAway.Load() {
+		return session.GaveUp(context.DeadlineExceeded, errStoreAway)
+	}
 	return dfs.Errorf(dfs.Unavailable, op, address,
 		"it %s for %v: check whether it is paused, and check its disks and the under store",
 		did, time.Duration(w.limit.Load())*w.interval)

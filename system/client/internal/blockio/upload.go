@@ -297,6 +297,9 @@ func (u *upload) beginSearch(failure error) error {
 // searchFailed disconnects, and returns the error for a write that no worker has accepted in time.
 func (u *upload) searchFailed(failure error) error {
 	u.disconnect()
+	if dfs.IsKind(failure, dfs.StoreUnavailable) {
+		return session.GaveUp(context.DeadlineExceeded, failure)
+	}
 	return &dfs.Error{Kind: dfs.KindOf(failure), Op: "write", Path: string(u.path), Err: failure,
 		Detail: "no worker accepted the data, write the file again when the cluster is healthy; the last failure: " +
 			failure.Error()}
@@ -337,6 +340,10 @@ func (u *upload) failed(failure error) error {
 	case dfs.Unavailable, dfs.DeadlineExceeded:
 		u.c.workers.suspect(u.worker.Address)
 	case dfs.ResourceExhausted, dfs.NoSpace, dfs.Corrupted, dfs.Unknown, dfs.Canceled:
+	case dfs.StoreUnavailable: // The worker cannot read a source.
+		if !u.replayable {
+			return session.GaveUp(context.DeadlineExceeded, failure)
+		}
 	default: // Every worker would fail in the same way.
 		return failure
 	}
@@ -369,7 +376,12 @@ func (u *upload) replay(w *Worker) error {
 		return rpc.FromStatus(err)
 	}
 
-	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel)
+	store := storeUser{worker: stub}
+	if u.header.ToUfs {
+		store.mount = u.header.File.GetMountId()
+	}
+
+	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel, store)
 	if err := u.message(&pb.WriteRequest{Header: u.header}); err != nil {
 		return err
 	}

@@ -128,9 +128,9 @@ type Conn struct {
 	// listing workers.
 	OwnCaller *rpc.Caller
 	Counters  Counters
-	// WaitForMasters suspends Config.Timeout while the masters are down or overloaded, as a hard
-	// NFS mount does. Operations then wait until the masters return or their context ends.
-	WaitForMasters atomic.Bool
+	// Hard suspends Config.Timeout while the masters are down or overloaded, or an under store is
+	// away, as a hard NFS mount does. Operations then wait until their context ends.
+	Hard atomic.Bool
 
 	// These three are optional, and must be set before the first operation.
 	// OnWorkersVersion receives the version of the worker list from every response.
@@ -143,6 +143,7 @@ type Conn struct {
 	conns           *rpc.Pool
 	masters         *masters
 	tokens          *tokens
+	storeOutage     atomic.Pointer[storeOutage]
 	slowRename      atomic.Int64 // when a rename last timed out in a batch, in Unix nanoseconds
 }
 

@@ -126,3 +126,20 @@ func (c *Conn) CheckMasters(ctx context.Context) error {
 	c.masters.outage.end()
 	return nil
 }
+
+// storeOutage records that an operation has waited for an under store.
+type storeOutage struct {
+	cause error
+	at    time.Time
+}
+
+// NoteStoreOutage records that an operation waits for an under store.
+func (c *Conn) NoteStoreOutage(cause error) { c.storeOutage.Store(&storeOutage{cause, c.Host.Now()}) }
+
+// StoreOutage returns why an operation has lately waited for an under store, or nil.
+func (c *Conn) StoreOutage() error {
+	if o := c.storeOutage.Load(); o != nil && c.Host.Now().Sub(o.at).Abs() < 2*c.Config.Timeout {
+		return o.cause
+	}
+	return nil
+}

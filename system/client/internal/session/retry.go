@@ -23,12 +23,17 @@ type Retrier struct {
 	attempts int
 	// redirected is set if the last attempt followed a master's hint without a pause.
 	redirected bool
+	storeAway  time.Time // when an attempt first found the under store away; zero if none has
 }
 
 type timeoutKey struct{}
 
-// WithOperationTimeout returns a context whose operations use d in place of Config.Timeout.
+// WithOperationTimeout returns a context whose operations use d in place of Config.Timeout,
+// except to wait for an under store that is away. It has no effect if ctx has a deadline.
 func WithOperationTimeout(ctx context.Context, d time.Duration) context.Context {
+	if _, has := ctx.Deadline(); has {
+		return ctx
+	}
 	return context.WithValue(ctx, timeoutKey{}, d)
 }
 
@@ -42,9 +47,9 @@ func (c *Conn) timeout(ctx context.Context) time.Duration {
 
 // WithDefaultTimeout applies Config.Timeout to ctx unless it has a deadline. Call it before any
 // wait, so that queued callers time out together rather than one after another. With
-// Conn.WaitForMasters it does nothing, and the timeout applies to the attempts instead.
+// Conn.Hard it does nothing, and the timeout applies to the attempts instead.
 func (c *Conn) WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, has := ctx.Deadline(); has || c.WaitForMasters.Load() {
+	if _, has := ctx.Deadline(); has || c.Hard.Load() {
 		return ctx, func() {}
 	}
 	return c.Host.WithTimeout(ctx, c.timeout(ctx))
@@ -64,23 +69,66 @@ func (c *Conn) NewRetrier(ctx context.Context) Retrier {
 func (c *Conn) NewEndlessRetrier() Retrier { return Retrier{c: c} }
 
 // Expired reports whether Config.Timeout has passed for a context without a deadline. With
-// Conn.WaitForMasters, the timeout starts again when an outage of the masters ends.
+// Conn.Hard, the timeout starts again when an outage of the masters ends.
 func (r *Retrier) Expired() bool {
 	now := r.c.Host.Now()
 	if r.deadline.IsZero() || !now.After(r.deadline) {
 		return false
 	}
-	return !r.c.WaitForMasters.Load() || !r.c.masters.outage.since(now.Add(-r.c.Config.Timeout))
+	return !r.c.Hard.Load() || !r.c.masters.outage.since(now.Add(-r.c.Config.Timeout))
 }
 
 // Wait blocks until the next attempt at a worker may start. last is the error of the last attempt.
 // Wait returns an error if ctx ends, the client closes or the Retrier expires.
 func (r *Retrier) Wait(ctx context.Context, last error) error {
 	r.attempts++
+	if dfs.IsKind(last, dfs.StoreUnavailable) {
+		return r.waitForStore(ctx, last)
+	}
+
 	if err := r.c.Host.Sleep(ctx, r.limit(rpc.RetryDelay(r.c.Host, r.attempts, last))); err != nil {
 		return err
 	}
 	return r.ended(ctx)
+}
+
+// waitForStore is Wait after an attempt that has found the under store away. It returns
+// DeadlineExceeded at once if there is no time for another attempt.
+func (r *Retrier) waitForStore(ctx context.Context, last error) error {
+	r.noteStoreAway(last)
+
+	deadline, bounded := ctx.Deadline()
+	if !bounded {
+		deadline = r.deadline
+	}
+	if ctx.Value(timeoutKey{}) != nil && !r.c.Hard.Load() {
+		deadline = r.storeAway.Add(r.c.Config.Timeout)
+	}
+
+	pause := rpc.RetryDelay(r.c.Host, r.attempts, last)
+	waits := deadline.IsZero() || (r.c.Hard.Load() && !bounded)
+	if !waits && r.c.Host.Now().Add(pause).After(deadline) {
+		return context.DeadlineExceeded
+	}
+
+	if err := r.c.Host.Sleep(ctx, pause); err != nil {
+		return err
+	}
+	r.noteStoreAway(last)
+	return r.ended(ctx)
+}
+
+// noteStoreAway records that the operation waits for an under store. With Conn.Hard, its timeout
+// starts again.
+func (r *Retrier) noteStoreAway(cause error) {
+	now := r.c.Host.Now()
+	r.c.NoteStoreOutage(cause)
+	if r.storeAway.IsZero() {
+		r.storeAway = now
+	}
+	if r.c.Hard.Load() && !r.deadline.IsZero() {
+		r.deadline = now.Add(r.c.Config.Timeout)
+	}
 }
 
 // WaitForMaster is like Wait for the next attempt at a master. While no master serves this client,
@@ -93,7 +141,7 @@ func (r *Retrier) WaitForMaster(ctx context.Context, last error) error {
 	}
 
 	served := r.c.masters.outage.current()
-	if served == nil || dfs.RetryAfter(last) > 0 {
+	if served == nil || dfs.RetryAfter(last) > 0 || dfs.IsKind(last, dfs.StoreUnavailable) {
 		return r.Wait(ctx, last)
 	}
 
@@ -111,7 +159,7 @@ func (r *Retrier) WaitForMaster(ctx context.Context, last error) error {
 
 // limit shortens a pause so that it ends when the Retrier expires.
 func (r *Retrier) limit(pause time.Duration) time.Duration {
-	if r.deadline.IsZero() || r.c.WaitForMasters.Load() {
+	if r.deadline.IsZero() || r.c.Hard.Load() {
 		return pause
 	}
 	return min(pause, r.deadline.Sub(r.c.Host.Now())+1)
@@ -139,7 +187,7 @@ func Retryable(err error) bool {
 // includes NotLeader, because the next leader may commit what the old one proposed.
 func mayHaveApplied(err error) bool {
 	switch dfs.KindOf(err) {
-	case dfs.SessionExpired, dfs.ResourceExhausted:
+	case dfs.SessionExpired, dfs.ResourceExhausted, dfs.StoreUnavailable:
 		return false
 	}
 	return true
@@ -147,8 +195,7 @@ func mayHaveApplied(err error) bool {
 
 // Execute executes operation at the leader, retrying until it gets a final response or times out.
 // indeterminate reports whether a failed attempt may have taken effect. If the retries are cut
-// short, the error is always DeadlineExceeded or Canceled, which tells callers that the outcome is
-// unknown.
+// short, the error is one of GaveUp, which tells callers that the outcome is unknown.
 func (c *Conn) Execute(
 	ctx context.Context, caller *rpc.Caller, operation *pb.Operation, route Route,
 ) (result *pb.Result, indeterminate bool, err error) {
@@ -196,6 +243,9 @@ func (c *Conn) Execute(
 			// The operation waits for a slow under store, or its result did not fit into the batch.
 			route = Unary
 			continue
+		}
+		if result != nil && dfs.IsKind(err, dfs.DeadlineExceeded) { // Only an under store keeps a leader waiting.
+			retry.noteStoreAway(err)
 		}
 
 		if ended := retry.WaitForMaster(ctx, err); ended != nil {
@@ -302,8 +352,15 @@ func AtAddress(err error, address string) error {
 
 // GaveUp returns the error for an operation whose retries were cut short. The argument ended is the
 // timeout or cancellation that stopped them, and last is the error of the last attempt. The result
-// has the same kind as the first argument and quotes the second.
+// has the same kind as the first argument and quotes the second. After a wait for an under store
+// has timed out, its kind is UnderStore.
 func GaveUp(ended, last error) error {
+	if e, _ := errors.AsType[*dfs.Error](last); dfs.IsKind(last, dfs.StoreUnavailable) &&
+		dfs.IsKind(ended, dfs.DeadlineExceeded) {
+		return &dfs.Error{Kind: dfs.UnderStore, Op: e.Op, Path: e.Path, Err: last,
+			Detail: "gave up waiting for it: " + e.Detail}
+	}
+
 	return &dfs.Error{Kind: dfs.KindOf(ended), Op: "call master", Err: last,
 		Detail: "gave up retrying; the last error was: " + last.Error()}
 }

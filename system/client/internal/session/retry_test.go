@@ -241,7 +241,7 @@ func TestOutageCostsLittle(t *testing.T) {
 		h host.Host, c *View, masters []*clienttest.FakeMaster,
 	) {
 		ctx := context.Background()
-		c.Conn.WaitForMasters.Store(true)
+		c.Conn.Hard.Store(true)
 		group := host.NewGroup(h, 0)
 		for range operations {
 			_ = group.Go(ctx, "read", func() error {

@@ -209,6 +209,7 @@ var statuses = map[dfs.Kind]int{
 	dfs.NoSpace:            http.StatusInsufficientStorage,
 	dfs.UnderStore:         http.StatusFailedDependency,
 	dfs.ResourceExhausted:  http.StatusTooManyRequests,
+	dfs.StoreUnavailable:   http.StatusFailedDependency,
 	dfs.Unavailable:        http.StatusServiceUnavailable,
 	dfs.NotLeader:          http.StatusServiceUnavailable,
 	dfs.DeadlineExceeded:   http.StatusServiceUnavailable,

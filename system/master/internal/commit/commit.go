@@ -93,6 +93,7 @@ type Commit struct {
 	permit    uint64
 	confirmed bool // leadership was confirmed after the permit arrived
 	committed bool
+	kept      bool // see Keep
 	// fence is set while a permit may be on its way to the worker, or in use. It ends when that can
 	// no longer be so.
 	fence       context.Context
@@ -291,9 +292,13 @@ func (k *Commit) errLost(cause error) error {
 		k.w.Prepared.GetWorker(), dfs.DetailOf(cause))
 }
 
-// Close discards the write unless it is committed. When it returns, the worker will not commit it.
+// Keep makes Close leave the write with its worker, for a client that will ask again.
+func (k *Commit) Keep() { k.kept = k.fence == nil }
+
+// Close discards the write unless it is committed or kept. When it returns, the worker will not
+// commit it without a new permit.
 func (k *Commit) Close() {
-	if k.committed || k.c.Ctx.Err() != nil { // After the epoch, the write is the next leader's.
+	if k.committed || k.kept || k.c.Ctx.Err() != nil { // After the epoch, the write is the next leader's.
 		return
 	}
 

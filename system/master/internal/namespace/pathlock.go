@@ -22,7 +22,7 @@ type PathLock struct {
 	since    time.Time   // when it was acquired
 	last     *batch      // the last batch with a proposal under this lock, or nil
 	readOnly bool        // the holder does not change the under store
-	slow     bool        // the holder commits a file, or see MarkSlow; guarded by Evaluator.mu
+	slow     bool        // the holder commits a file
 	listing  bool        // the holder can do without the lock
 	breaks   bool        // it takes the place of the locks within its path
 	broken   bool        // such a lock has taken its place; guarded by Evaluator.mu
@@ -58,8 +58,8 @@ func (e *Evaluator) LockForCommit(ctx context.Context, p dfs.Path) (*PathLock, e
 	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{p}, slow: true})
 }
 
-// LockForListing is like LockForSync, but returns nil instead of waiting for a commit or another
-// slow holder below dir. The caller must then rely on a Watch.
+// LockForListing is like LockForSync, but returns nil instead of waiting for a commit below dir,
+// or for long for any lock there. The caller must then rely on a Watch.
 func (e *Evaluator) LockForListing(ctx context.Context, dir dfs.Path) (*PathLock, error) {
 	return e.lock(ctx, &PathLock{e: e, paths: []dfs.Path{dir}, readOnly: true, listing: true})
 }
@@ -92,7 +92,7 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 			return c, nil
 		}
 
-		if c.listing && e.pathLocks.slowBelow(c.paths[0]) {
+		if c.listing && e.pathLocks.slowBelow(c.paths[0], now) {
 			e.mu.Unlock()
 			return nil, nil
 		}
@@ -103,16 +103,16 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 		wait := e.pathLocks.nextChange(e.h)
 		e.mu.Unlock()
 
-		if err := e.awaitLocks(ctx, wait, held); err != nil {
+		if err := e.awaitLocks(ctx, wait, held && !c.listing); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// awaitLocks waits for a change of the lock table. A caller that only yields to another waiter, and
-// not to a held lock, wakes up regularly to see whether that waiter has become stuck.
-func (e *Evaluator) awaitLocks(ctx context.Context, change host.Event, held bool) error {
-	if held {
+// awaitLocks waits for a change of the lock table. Unless only that can help the caller, it wakes up
+// regularly to see whether a holder or another waiter has become stuck.
+func (e *Evaluator) awaitLocks(ctx context.Context, change host.Event, needsChange bool) error {
+	if needsChange {
 		return change.Wait(ctx)
 	}
 
@@ -152,19 +152,6 @@ func (c *PathLock) Wanted() bool {
 	return slices.ContainsFunc(c.e.pathLocks.queue, func(w *lockWaiter) bool {
 		return slices.ContainsFunc(w.paths, func(p dfs.Path) bool { return slices.Contains(c.paths, p) })
 	})
-}
-
-// MarkSlow records that the holder waits for its under store to recover. Listings of the
-// directories above its paths then no longer wait for it.
-func (c *PathLock) MarkSlow() {
-	c.e.mu.Lock()
-	c.slow = true
-	waiting := c.e.pathLocks.takeWaiters()
-	c.e.mu.Unlock()
-
-	if waiting != nil {
-		waiting.Set()
-	}
 }
 
 // Err returns an error if BreakLocks has taken the lock from its holder.
@@ -311,10 +298,11 @@ func (c *PathLock) leadsThrough(paths []dfs.Path) bool {
 		slices.ContainsFunc(paths, func(p dfs.Path) bool { return slices.ContainsFunc(c.via, p.Contains) })
 }
 
-// slowBelow reports whether a slow holder has locked a path below dir, but not dir itself.
-func (t *pathLockTable) slowBelow(dir dfs.Path) bool {
+// slowBelow reports whether a slow or stuck holder has locked a path below dir, but not dir itself.
+func (t *pathLockTable) slowBelow(dir dfs.Path, now time.Time) bool {
 	return slices.ContainsFunc(t.held, func(c *PathLock) bool {
-		return c.slow && !slices.Contains(c.paths, dir) && slices.ContainsFunc(c.paths, dir.Contains)
+		slow := c.slow || now.Sub(c.since).Abs() >= minStuck
+		return slow && !slices.Contains(c.paths, dir) && slices.ContainsFunc(c.paths, dir.Contains)
 	})
 }
 

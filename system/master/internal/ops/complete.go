@@ -183,6 +183,8 @@ func completeLocked(
 
 	if k.MayBeStored {
 		noteUnconfirmed(c, r.Lock, p, plan, op.Length)
+	} else if dfs.IsKind(err, dfs.StoreUnavailable) {
+		k.Keep()
 	}
 	if err != nil {
 		return nil, dfs.Wrap(err, "complete", string(p))

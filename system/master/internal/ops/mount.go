@@ -81,8 +81,10 @@ func (c *call) seal(options map[string]string) map[string]string {
 // inspectStore verifies that m's store can be opened with m's options, and returns the store's
 // root. It sets m.POSIX and m.Symlinks. If the store has an ID and m.Options has no
 // ufs.OptionStoreID yet, it adds that option. It also records the commit of a ufs.Immutable store.
-func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry, error) {
+func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (_ ufs.Entry, err error) {
 	const op = "inspect under store"
+	defer func() { err = ufs.FinalError(err) }() // A mistyped endpoint is no outage to wait for.
+
 	for _, option := range []string{ufs.OptionFollowSymlinks, ufs.OptionChangeTime} {
 		if set, _ := strconv.ParseBool(m.Options[option]); set && !m.ReadOnly {
 			return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, m.URI,
@@ -120,7 +122,7 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (ufs.Entry,
 	if identifier, ok := ufs.As[ufs.Identifier](store); ok && m.Options[ufs.OptionStoreID] == "" {
 		id, err := identifier.ID(ctx)
 		if err != nil {
-			return root, dfs.Wrap(ufs.FinalError(err), op, m.URI)
+			return root, dfs.Wrap(err, op, m.URI)
 		}
 		addOption(m, ufs.OptionStoreID, id)
 	}

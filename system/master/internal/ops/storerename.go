@@ -111,7 +111,6 @@ func (s *storeRename) changeStore() (resumed bool, err error) {
 
 		c.renames.setError(s.record.From, err)
 		c.setAdvancing(s.r, false)
-		s.r.Lock.MarkSlow()
 		if err := c.Host.Sleep(c.Ctx, pause); err != nil {
 			return resumed, err
 		}

@@ -58,6 +58,7 @@ func (c *call) changeStore(ctx context.Context, r *namespace.Request, change fun
 		return err
 	}
 
+	resumed := r.HasIntent
 	if err := c.Evaluator.LogIntent(ctx, r, plan); err != nil {
 		return err
 	}
@@ -66,6 +67,10 @@ func (c *call) changeStore(ctx context.Context, r *namespace.Request, change fun
 	switch dfs.KindOf(err) {
 	case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable, dfs.Unknown:
 		return err
+	case dfs.StoreUnavailable: // This attempt has not reached the store.
+		if resumed {
+			return err
+		}
 	}
 
 	if err != nil {

@@ -76,10 +76,13 @@ func (s *Handles) Get(ctx context.Context, m *mounttable.Mount) (ufs.Store, erro
 	}
 
 	s.mu.Lock()
-	old := handle.store
+	old, oldOptions := handle.store, handle.options
 	handle.store, handle.options = store, m.Options
 	s.mu.Unlock()
 
+	if old != nil && ufs.Redirecting(oldOptions, m.Options) == "" {
+		ufs.ContinueWith(old, store)
+	}
 	if old != nil {
 		_ = old.Close() // Running operations continue; Close releases only idle resources.
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Check is Probe with advice on the mounts' settings, which may take further requests.
@@ -66,6 +67,7 @@ func (m *Manager) Probe(ctx context.Context) (healthy []*mounttable.Mount, probl
 		switch err := results[i](); {
 		case err == nil:
 			healthy = append(healthy, mount)
+			problems = append(problems, m.waitingChanges(mount)...)
 		case ctx.Err() != nil || m.hung(mount.ID):
 			problems = append(problems,
 				fmt.Sprintf("the under store of %s (%s) does not respond to the leader: "+
@@ -83,6 +85,20 @@ func (m *Manager) Probe(ctx context.Context) (healthy []*mounttable.Mount, probl
 				len(dirs), dirs[0], stallThreshold))
 	}
 	return healthy, problems
+}
+
+// waitingChanges describes the changes that a store refuses although it responds, as HDFS does in
+// safe mode.
+func (m *Manager) waitingChanges(mount *mounttable.Mount) []string {
+	_, store := m.handles.lookup(mount)
+	if store == nil {
+		return nil
+	}
+	if calls, cause := ufs.Waiting(store); calls > 0 {
+		return []string{fmt.Sprintf("%d change(s) wait for the under store of %s (%s) to accept them: %v",
+			calls, mount.Path, mount.URI, cause)}
+	}
+	return nil
 }
 
 const (

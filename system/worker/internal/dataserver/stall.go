@@ -10,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // stuckWriteInterval is how long a write must have been busy with one message, while a tier is
@@ -64,4 +65,22 @@ func (s *Server) writeUnlessStuck(stream grpc.ServerStream) (*proto.WriteRespons
 			return nil, dfs.Wrap(stall, "write", "")
 		}
 	}
+}
+
+// openStoreTimeout is how long CheckStore waits for a store to be opened.
+const openStoreTimeout = 2 * time.Second
+
+// CheckStore implements proto.DataServer. The caller needs no token, so it is not told the cause,
+// which may name another user's file.
+func (s *Server) CheckStore(ctx context.Context, q *proto.CheckStoreRequest) (*proto.CheckStoreResponse, error) {
+	opening, cancel := s.h.WithTimeout(ctx, openStoreTimeout)
+	defer cancel()
+
+	store, err := s.c.Mount(opening, dfs.MountID(q.MountId))
+	if err != nil {
+		return &proto.CheckStoreResponse{Failing: dfs.IsKind(err, dfs.StoreUnavailable), Silent: opening.Err() != nil}, nil
+	}
+
+	failing, silent := ufs.CheckAvailable(ctx, store)
+	return &proto.CheckStoreResponse{Failing: failing, Silent: silent}, nil
 }

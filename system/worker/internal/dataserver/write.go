@@ -161,10 +161,14 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*incomin
 	return u, nil
 }
 
-// create opens the under-store writer. It returns NotFound if the mount no longer exists.
+// create opens the under-store writer. It returns NotFound if the mount no longer exists. The
+// write waits for a store that is away, because its client may be unable to send it again.
 func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.Writer, err error) {
 	path := header.File.UfsPath
 	store, err := s.c.Mount(ctx, dfs.MountID(header.File.MountId))
+	for dfs.IsKind(err, dfs.StoreUnavailable) && s.h.Sleep(ctx, ufs.OutagePause) == nil {
+		store, err = s.c.Mount(ctx, dfs.MountID(header.File.MountId))
+	}
 	if err != nil {
 		return nil, dfs.Wrap(err, "write", path)
 	}
@@ -174,7 +178,7 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 		return nil, dfs.Wrap(err, "write", path)
 	}
 
-	w, err = store.Create(ctx, path, ufs.CreateOptions{Properties: properties})
+	w, err = store.Create(ctx, path, ufs.CreateOptions{Properties: properties, WaitForStore: true})
 	return w, dfs.Wrap(err, "write", path)
 }
 

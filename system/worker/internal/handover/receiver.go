@@ -139,7 +139,7 @@ func (r *Receiver) takeAll(ctx context.Context, q *proto.OfferBlocksRequest) ([]
 		err := g.Go(ctx, "take-block", func() error {
 			copied, err := r.take(ctx, q.Address, b)
 			results[i] = &proto.PrefetchResult{FetchedBytes: copied, Error: rpc.ErrorToProto(err)}
-			if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.UnderStore) { // The latter is a timeout.
+			if dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.StoreUnavailable) { // The latter is a timeout.
 				cancel()
 				return err
 			}

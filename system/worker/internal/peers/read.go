@@ -99,7 +99,7 @@ func (c *Client) climb(ctx context.Context, t *Transfer, ancestors []string) {
 func concernsData(err error) bool {
 	switch dfs.KindOf(err) {
 	case dfs.NotFound, dfs.NotDirectory, dfs.IsDirectory, dfs.Conflict, dfs.Stale, dfs.PermissionDenied,
-		dfs.UnderStore:
+		dfs.UnderStore, dfs.StoreUnavailable:
 		return true
 	}
 	return false

@@ -466,7 +466,8 @@ func (d *Dir) StagingDir() string { return filepath.Join(d.Path, stagingDir) }
 func (d *Dir) UnsentFiles() (n int) {
 	entries, _ := os.ReadDir(d.StagingDir())
 	for _, entry := range entries {
-		if info, err := entry.Info(); err == nil && info.Mode().IsRegular() && info.Size() > 0 {
+		info, err := entry.Info()
+		if err == nil && info.Mode().IsRegular() && info.Size() > 0 && !strings.HasPrefix(entry.Name(), "destination-") {
 			n++
 		}
 	}

@@ -57,7 +57,7 @@ var Meanings = []struct {
 			dfs.NotDirectory, dfs.IsDirectory, dfs.NotEmpty, dfs.Incomplete, dfs.CrossMount, dfs.Conflict, dfs.Stale,
 		}},
 	{NoSpace, "no space is left, or a quota is exceeded", []dfs.Kind{dfs.NoSpace, dfs.QuotaExceeded}},
-	{UnderStore, "the under store returned an error", []dfs.Kind{dfs.UnderStore}},
+	{UnderStore, "the under store returned an error", []dfs.Kind{dfs.UnderStore, dfs.StoreUnavailable}},
 	{Unsupported, "not supported by this build or under store", []dfs.Kind{dfs.UnsupportedFeature}},
 	{Interrupted, "interrupted", []dfs.Kind{dfs.Canceled}},
 }

@@ -61,7 +61,9 @@ _CLASSES = {number: type(f"Forebay{base.__name__}", (ForebayError, base), {}) fo
 globals().update({cls.__name__: cls for cls in _CLASSES.values()})
 
 #: The kinds after which another attempt, or another server, may succeed.
-TRANSIENT = frozenset({"NOT_LEADER", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "CANCELED"})
+TRANSIENT = frozenset(
+    {"NOT_LEADER", "UNAVAILABLE", "STORE_UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "CANCELED"}
+)
 
 
 def make_error(kind: str, detail: str, path: str | None = None) -> ForebayError:

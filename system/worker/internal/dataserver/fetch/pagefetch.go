@@ -230,15 +230,13 @@ func (f *Fetcher) failRun(run []*pageFetch, err error) {
 }
 
 // fetchError returns what readers are told about a failed fetch. A timeout is reported as an
-// UnderStore error, because it is unrelated to the readers' deadlines and retrying on another
-// worker would not help.
+// outage of the under store, because it is unrelated to the readers' deadlines.
 func (f *Fetcher) fetchError(err error) error {
 	switch k := dfs.KindOf(err); {
 	case f.ctx.Err() != nil: // The fetcher was closed.
 		return stoppingError()
 	case k == dfs.DeadlineExceeded || k == dfs.Canceled:
-		return dfs.Errorf(dfs.UnderStore, "fetch", "", "the under store did not respond within %v: try again",
-			f.c.Timeout)
+		return dfs.Errorf(dfs.StoreUnavailable, "fetch", "", "it did not respond within %v", f.c.Timeout)
 	}
 	return err
 }

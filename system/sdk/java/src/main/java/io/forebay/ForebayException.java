@@ -25,7 +25,7 @@ public final class ForebayException extends IOException {
   private static final long serialVersionUID = 1;
 
   private static final Set<String> TRANSIENT =
-      Set.of("NOT_LEADER", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "CANCELED");
+      Set.of("NOT_LEADER", "UNAVAILABLE", "STORE_UNAVAILABLE", "RESOURCE_EXHAUSTED", "DEADLINE_EXCEEDED", "CANCELED");
 
   private final String kind;
   private final String leader;

@@ -1,0 +1,37 @@
+package objectstore
+
+import (
+	"sync/atomic"
+
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// Succession, if a Bucket embeds it, lets the work in progress on that bucket continue with new
+// credentials. The bucket's uploads must send each request through Latest.
+type Succession struct{ next atomic.Pointer[Bucket] }
+
+func (s *Succession) succession() *Succession { return s }
+
+type succeeded interface{ succession() *Succession }
+
+// Latest returns the bucket that has taken the place of b, or else b.
+func Latest[B Bucket](b B) B {
+	for {
+		s, ok := any(b).(succeeded)
+		if !ok || s.succession().next.Load() == nil {
+			return b
+		}
+		b = (*s.succession().next.Load()).(B)
+	}
+}
+
+func (s *Store) bucket() Bucket { return Latest(s.opened) }
+
+// ContinueWith implements ufs.Continuer.
+func (s *Store) ContinueWith(next ufs.Store) {
+	if old, ok := s.bucket().(succeeded); ok {
+		if b, _ := BucketOf(next); b != nil && b != s.bucket() {
+			old.succession().next.Store(&b)
+		}
+	}
+}
