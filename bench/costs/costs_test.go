@@ -32,6 +32,8 @@ const (
 	// reportTime is the pause before each sample from the second round on. A client reports a read
 	// after 100 ms, which on a machine of just the wrong speed is always within the next sample.
 	reportTime = 120 * time.Millisecond
+	// saveTime is how long the leader may take to log the time of a listing.
+	saveTime = 1200 * time.Millisecond
 )
 
 type column int
@@ -166,6 +168,9 @@ func (m *measurement) sample(c *cluster, path string, sizeBytes int, pause time.
 	if m.creates {
 		_, err := c.setup.LoadMetadata(c.Context(), string(dfs.Path(path).Parent()), false)
 		c.must(err)
+	}
+	if m.creates && m.large { // The leader logs the time of that listing later, and a long sample would include it.
+		time.Sleep(saveTime)
 	}
 
 	name, err := m.fs.enter(path)

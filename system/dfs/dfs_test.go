@@ -129,8 +129,8 @@ func TestKindOfContextErrors(t *testing.T) {
 	if !NotLeader.Retryable() || NotFound.Retryable() {
 		t.Error("retryable kinds are wrong")
 	}
-	if len(kindNames) != int(Unauthenticated)+1 || Kind(200).String() != "kind 200" {
-		t.Errorf("%d names for %d kinds", len(kindNames), Unauthenticated+1)
+	if len(kindNames) != int(StoreUnavailable)+1 || Kind(200).String() != "kind 200" {
+		t.Errorf("%d names for %d kinds", len(kindNames), StoreUnavailable+1)
 	}
 }
 

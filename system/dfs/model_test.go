@@ -21,6 +21,7 @@ func TestKindsAreAppendOnly(t *testing.T) {
 		Incomplete, NotLeader, Unavailable, DeadlineExceeded, Canceled, ResourceExhausted, SessionExpired, Corrupted,
 		DataLost, ReadOnly,
 		CrossMount, UnsupportedFeature, Conflict, NoSpace, UnderStore, Stale, QuotaExceeded, Unauthenticated,
+		StoreUnavailable,
 	}
 	if len(fixed) != len(kindNames) {
 		t.Errorf("%d kinds and %d names", len(fixed), len(kindNames))

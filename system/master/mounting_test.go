@@ -92,7 +92,7 @@ func testRefusedMounts(t *testing.T) {
 	}
 
 	r.down.Store(true)
-	if _, err := r.do(opMount("/new", "mem://b", false)); !dfs.IsKind(err, dfs.Unavailable) ||
+	if _, err := r.do(opMount("/new", "mem://b", false)); !dfs.IsKind(err, dfs.UnderStore) ||
 		!strings.Contains(err.Error(), "mem://b") || strings.Contains(err.Error(), "hush") {
 		t.Errorf("unreachable store: %v", err)
 	}

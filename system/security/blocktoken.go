@@ -187,6 +187,8 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 		*proto.FindBlocksRequest, *proto.FreeFilesRequest, *proto.ReadForPeerRequest, *proto.OfferBlocksRequest,
 		*proto.JoinBroadcastRequest: // These need a trusted role.
 		return nil
+	case *proto.CheckStoreRequest: // It reveals two bits, and an outage can outlast a token.
+		return nil
 	case *rpc.WritePage:
 		return r.checkWrite(p, now, m.WriteRequest)
 	case *proto.WriteRequest:

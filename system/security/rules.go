@@ -72,7 +72,7 @@ var rules = map[string]rule{
 	proto.DatasetSnapshots_Verify_FullMethodName:       {roles: Clients, scoped: true},
 	proto.DatasetSnapshots_Resolve_FullMethodName:      {roles: Clients, scoped: true},
 
-	proto.Data_CheckStore_FullMethodName:        {roles: Clients, scoped: true}, // It reveals two bits.
+	proto.Data_CheckStore_FullMethodName:        {roles: Clients, scoped: true},
 	proto.Data_ReadForPeer_FullMethodName:       {roles: Worker},
 	proto.Data_JoinBroadcast_FullMethodName:     {roles: Worker},
 	proto.Data_OfferBlocks_FullMethodName:       {roles: Worker},

@@ -244,7 +244,7 @@ func TestUsualOrder(t *testing.T) {
 				ufs.RetryOptions{Attempts: 4, Base: time.Millisecond})))
 		began := v.Now()
 		_, err := s.Stat(context.Background(), "o")
-		if !dfs.IsKind(err, dfs.UnderStore) || !strings.Contains(err.Error(), "down") {
+		if !dfs.IsKind(err, dfs.StoreUnavailable) || !strings.Contains(err.Error(), "down") {
 			t.Errorf("got %v", err)
 		}
 

@@ -55,7 +55,7 @@ func newBreaker(h host.Host, s Store, interval time.Duration) *breaker {
 
 // admit returns Unavailable while the store is away. If a probe is due, it first waits for that.
 func (b *breaker) admit(ctx context.Context) error {
-	if b == nil || b.cause() == nil {
+	if b.cause() == nil {
 		return nil
 	}
 
@@ -67,7 +67,12 @@ func (b *breaker) admit(ctx context.Context) error {
 	return b.cause()
 }
 
+// cause returns why the store is away, or nil.
 func (b *breaker) cause() error {
+	if b == nil {
+		return nil
+	}
+
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.away

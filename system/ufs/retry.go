@@ -99,7 +99,7 @@ func (r *retry) backoff(ctx context.Context, attempt int, err error) bool {
 		}
 		return false
 	}
-	if !r.spend() || attempt >= r.o.Attempts {
+	if !r.spend() || attempt >= r.o.Attempts || r.breaker.cause() != nil {
 		r.breaker.failed(err)
 		return false
 	}

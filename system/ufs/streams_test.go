@@ -232,7 +232,7 @@ func TestFinalStreams(t *testing.T) {
 
 		n, err := r.Read(make([]byte, 4))
 		var e *dfs.Error
-		if n != 4 || !dfs.IsKind(err, dfs.UnderStore) || !errors.As(err, &e) || e.Op != "read" || e.Path != "o" ||
+		if n != 4 || !dfs.IsKind(err, dfs.StoreUnavailable) || !errors.As(err, &e) || e.Op != "read" || e.Path != "o" ||
 			!errors.Is(err, &dfs.Error{Kind: dfs.Unavailable}) {
 			t.Errorf("%d bytes, %v", n, err)
 		}
@@ -252,7 +252,7 @@ func TestFinalStreams(t *testing.T) {
 			w.Abort()
 			want := kinds[len(kinds)-1]
 			if want == dfs.Unavailable {
-				want = dfs.UnderStore
+				want = dfs.StoreUnavailable
 			}
 			if !dfs.IsKind(err, want) {
 				t.Errorf("%v: %v, want %v", kinds, err, want)

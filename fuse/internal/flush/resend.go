@@ -121,7 +121,7 @@ func (r *Resender) create(ctx context.Context, to staging.Destination) (*client.
 		c = c.As(dfs.Identity{User: to.Owner, Groups: []string{to.Group}})
 	}
 
-	w, err := c.Create(ctx, string(to.Path), modTime, client.WithMode(to.Mode), client.WithAtomic())
+	w, err := c.Create(ctx, string(to.Path), modTime, client.WithMode(to.Mode))
 	if err == nil && to.Mode&0o070 != 0 && w.Status().Group != to.Group {
 		w.Abort()
 		return nil, dfs.Errorf(dfs.Conflict, "create", string(to.Path), "it would not get its group %s", to.Group)

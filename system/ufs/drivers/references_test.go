@@ -53,6 +53,42 @@ func testRotation(t *testing.T) {
 	})
 }
 
+// TestRotationDuringUpload checks that an upload in parts continues with a new token.
+func TestRotationDuringUpload(t *testing.T) {
+	server := s3fake.Start(t)
+	token := writeFile(t, "first")
+	options := server.Options()
+	options["session_token_file"], options["part_size"] = token, "5MiB"
+
+	h := &skippingHost{Host: host.NewReal()}
+	s, err := drivers.Open(t.Context(), h, "s3://bucket", options)
+	must(t, err)
+	defer s.Close()
+
+	w, err := s.Create(t.Context(), "large", ufs.CreateOptions{})
+	must(t, err)
+	_, err = w.Write(make([]byte, 6<<20))
+	must(t, err)
+
+	// The first part may still be on its way.
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Header.Get("X-Amz-Security-Token") != "second" && r.URL.Query().Get("partNumber") != "1" {
+			return &s3fake.Failure{Status: http.StatusBadRequest, Code: "ExpiredToken"}
+		}
+		return nil
+	})
+	must(t, os.WriteFile(token, []byte("second"), 0o600))
+	h.skippedHours.Add(1)
+
+	_, err = w.Write(make([]byte, 6<<20))
+	must(t, err)
+	_, err = w.Commit(t.Context(), ufs.CommitOptions{})
+	must(t, err)
+	if got, _ := server.Get("large"); len(got) != 12<<20 {
+		t.Errorf("the object has %d bytes", len(got))
+	}
+}
+
 // skippingHost is a real host whose clock can be advanced.
 type skippingHost struct {
 	host.Host

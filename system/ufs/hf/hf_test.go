@@ -487,7 +487,14 @@ func testRateLimits(t *testing.T) {
 		"503\nRetry-After: " + f.h.start.Add(time.Minute).UTC().Format(http.TimeFormat): time.Minute,
 	} {
 		f.answer("resolve", 1, response+"\n\n")
-		f.reads(f.open("o/n"), "small", 0, 99, digits)
+		s := f.open("o/n")
+		if want > maxReadPause { // The read's client does the waiting.
+			_, err := f.read(s, "small", 0, 99)
+			f.fails(err, dfs.Unavailable, "for another "+want.String())
+			f.ok(f.h.Sleep(t.Context(), want))
+		}
+
+		f.reads(s, "small", 0, 99, digits)
 		if got := time.Duration(f.h.slept.Swap(0)); got != want {
 			t.Errorf("%q: waited for %v, want %v", response, got, want)
 		}
@@ -504,6 +511,8 @@ func testRateLimits(t *testing.T) {
 	}
 	f.sent(map[string]int{"resolve": 1, "tree": 1})
 
+	f.ok(f.h.Sleep(t.Context(), maxPause))
+	f.answer("resolve", 99, "429\nRetry-After: 2\n\n")
 	_, err := f.read(s, "small", 0, 1)
 	f.fails(err, dfs.Unavailable, "use a token")
 	f.sent(map[string]int{"resolve": maxAttempts})

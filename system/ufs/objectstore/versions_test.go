@@ -64,7 +64,7 @@ func TestFindVersionsRequests(t *testing.T) {
 		}
 
 		b := &versionList{versions: all, cannotSeek: c.cannotSeek}
-		found, err := (&Store{bucket: b}).FindVersions(t.Context(), objects)
+		found, err := (&Store{opened: b}).FindVersions(t.Context(), objects)
 		if err != nil || b.pages != c.pages {
 			t.Fatalf("%s: %d pages, want %d: %v", c.name, b.pages, c.pages, err)
 		}

@@ -73,7 +73,7 @@ func TestChunksAreValidated(t *testing.T) {
 				content: newContent(c, &dfs.FileStatus{}),
 				c:       c.core, worker: w, stream: &scriptedReads{chunks: tt.chunks, end: tt.end}, cancel: cancel,
 				page: rpc.NewReadPage(), next: 10, end: 20, request: &pb.ReadRequest{},
-				stall: c.core.newStallDetector(ctx, cancel),
+				stall: c.core.newStallDetector(ctx, cancel, storeUser{}),
 			}
 			defer s.close()
 

@@ -40,7 +40,7 @@ func TestStallDetector(t *testing.T) {
 			ctx, cancel := h.WithCancel(context.Background())
 			defer cancel()
 
-			w := c.core.newStallDetector(ctx, cancel)
+			w := c.core.newStallDetector(ctx, cancel, storeUser{})
 			w.limit.Store(tt.limit)
 			_ = h.Sleep(ctx, tt.idle)
 
@@ -66,7 +66,7 @@ func TestStallDetectorEnds(t *testing.T) {
 	) {
 		spent := clienttest.Took(h, func() {
 			ctx, cancel := h.WithCancel(context.Background())
-			w := c.core.newStallDetector(ctx, cancel)
+			w := c.core.newStallDetector(ctx, cancel, storeUser{})
 			_ = h.Sleep(ctx, time.Minute)
 			cancel()
 			_ = h.Sleep(context.Background(), time.Minute)

@@ -14,7 +14,7 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestFailedRunKinds checks that a fetch timeout becomes UnderStore, other errors pass through, a
+// TestFailedRunKinds checks that a fetch timeout becomes StoreUnavailable, other errors pass through, a
 // closed fetcher returns Unavailable, and failed fetches are unregistered.
 func TestFailedRunKinds(t *testing.T) {
 	for _, test := range []struct {
@@ -24,8 +24,8 @@ func TestFailedRunKinds(t *testing.T) {
 		want   dfs.Kind
 		word   string
 	}{
-		{"timeout", false, dfs.Errorf(dfs.DeadlineExceeded, "read", "o", "late"), dfs.UnderStore, "within 3s"},
-		{"canceled inside", false, dfs.Errorf(dfs.Canceled, "read", "o", "late"), dfs.UnderStore, "within 3s"},
+		{"timeout", false, dfs.Errorf(dfs.DeadlineExceeded, "read", "o", "late"), dfs.StoreUnavailable, "within 3s"},
+		{"canceled inside", false, dfs.Errorf(dfs.Canceled, "read", "o", "late"), dfs.StoreUnavailable, "within 3s"},
 		{"under store error", false, dfs.Errorf(dfs.PermissionDenied, "read", "o", "no"), dfs.PermissionDenied, "no"},
 		{"closing", true, dfs.Errorf(dfs.Canceled, "read", "o", "cut off"), dfs.Unavailable, "another worker"},
 		{"closing overrides other errors", true, dfs.Errorf(dfs.PermissionDenied, "read", "o", "no"), dfs.Unavailable,
