@@ -55,8 +55,8 @@ type Options struct {
 	Log        *slog.Logger
 	Requests   *metrics.Requests // optional; see RegisterMetrics
 
-	// Hard makes requests wait while the masters are down or overloaded, until the masters return
-	// or the caller is terminated. Otherwise they fail with ETIMEDOUT after the client's timeout.
+	// Hard makes requests wait while the masters are down or overloaded or an under store is away,
+	// until that ends or the caller is terminated. Otherwise they fail after the client's timeout.
 	// It applies to all other uses of the mount's client too.
 	Hard bool
 

@@ -49,7 +49,8 @@ func ParseTrigger(text string) (Trigger, error) {
 var (
 	DefaultTriggers = []string{
 		"pause-leader:500ms", "kill-leader:5s", "cut-leader:5s", "slow-leader:5s", "stall-leader-disk:10s",
-		"kill-masters:3s", "kill-masters:20s", "restart-worker:3s", "kill-all:3s", "outage:10s", "stall-store:10s",
+		"kill-masters:3s", "kill-masters:20s", "restart-worker:3s", "kill-all:3s", "outage:10s", "outage:45s",
+		"stall-store:10s", "stall-store:45s",
 	}
 	DefaultLoads = []int{30, 50, 60, 70, 90}
 )
@@ -69,7 +70,8 @@ type Options struct {
 	Triggers []string // see ParseTrigger; restart-worker restarts all workers
 	Within   time.Duration
 	Seeds    int
-	Jobs     int // concurrent runs
+	Skip     uint64 // the number of seeds to skip; the first one is 1
+	Jobs     int    // concurrent runs
 	Progress io.Writer
 }
 
@@ -112,7 +114,7 @@ func Search(ctx context.Context, o Options) (*Map, error) {
 		for _, load := range o.Loads {
 			s := o.scenario(t, m.Capacity*float64(load)/100)
 			for seed := range uint64(o.Seeds) {
-				m.Runs = append(m.Runs, Run{Trigger: t.String(), Load: load, Seed: seed + 1, Scenario: s})
+				m.Runs = append(m.Runs, Run{Trigger: t.String(), Load: load, Seed: o.Skip + seed + 1, Scenario: s})
 			}
 		}
 	}

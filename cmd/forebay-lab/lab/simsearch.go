@@ -59,6 +59,7 @@ fails.`,
 	f.Lookup("triggers").DefValue = "outages, failovers, stalls and mass restarts"
 	f.DurationVar(&s.Within, "within", metastability.DefaultWithin, "time that the cluster has to recover")
 	f.IntVar(&s.Seeds, "seeds", 1, "number of seeds for each trigger and load")
+	f.Uint64Var(&s.Skip, "skip", 0, "number of seeds to skip, to try new ones")
 	f.IntVar(&s.Jobs, "jobs", runtime.GOMAXPROCS(0), "number of concurrent runs")
 	f.Lookup("jobs").DefValue = "one per core"
 	f.IntVar(&s.shrinkRuns, "shrink-runs", 40, "runs to spend on minimizing a failure")

@@ -171,7 +171,7 @@ var LongOperations = append([]string{
 	"persist-status", "policy",
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 	"external-walk", "read-shuffled",
-	"atomic-write", "external-overwrite", "share", "symlinks", "compaction", "migrate", "commit-output",
+	"atomic-write", "await-store", "external-overwrite", "share", "symlinks", "compaction", "migrate", "commit-output",
 }, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the

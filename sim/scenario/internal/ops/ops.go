@@ -23,6 +23,7 @@ var ByName = map[string]Operation{
 	"cache-advice":       cacheAdvice,
 	"chmod":              chmod,
 	"atomic-write":       atomicWrites,
+	"await-store":        awaitStore,
 	"external-overwrite": externalOverwrite,
 	"commit-output":      commitOutput,
 	"compose":            compose,

@@ -64,8 +64,8 @@ If the process that serves the mount (the FUSE daemon) dies, a parent process re
 Open files stay valid, but locks are lost. Before Linux 6.9, applications must reopen their
 files and lose unflushed writes.
 
-While the masters are down, open files stay readable, and other requests wait until the
-masters return or the application is terminated. With --soft, they time out instead.
+While the masters or an under store are away, the requests that need them wait until they
+return or the application is terminated. With --soft, they time out instead.
 
 --profile selects how the mount behaves:
   general   read and write, as on a local disk
@@ -229,7 +229,7 @@ func Command(
 	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
 	f.BoolVar(&writeBack, "write-back", false,
 		"let close and fsync return once the cache has the file, and upload it afterwards (ASYNC_THROUGH)")
-	f.BoolVar(&soft, "soft", false, "while no master responds, fail requests after client.timeout instead of waiting")
+	f.BoolVar(&soft, "soft", false, "during an outage, fail requests after client.timeout instead of waiting")
 	f.BoolVar(&o.ACL, "acl", false, "support and enforce POSIX access control lists (getfacl, setfacl)")
 	f.BoolVar(&o.NoExec, "noexec", false, "forbid executing files from the mount")
 	f.BoolVar(&o.AllowOther, "allow-other", false, "let other users access the mount with their own permissions")
