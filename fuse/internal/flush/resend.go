@@ -24,9 +24,12 @@ const (
 	maxResendPause = time.Minute
 )
 
-// MaySucceedLater reports whether a flush has failed for an outage, or for credentials that may have
-// expired.
-func MaySucceedLater(err error) bool { return isOutage(err) || dfs.IsKind(err, dfs.PermissionDenied) }
+// MaySucceedLater reports whether a flush has failed for an outage, or for a store's credentials,
+// which may have expired. If the write could not even be opened, the namespace has denied it.
+func MaySucceedLater(err error) bool {
+	e, _ := errors.AsType[*dfs.Error](err)
+	return isOutage(err) || (dfs.IsKind(err, dfs.PermissionDenied) && e.Op != "create")
+}
 
 func isOutage(err error) bool { return ufs.IsOutage(err) || dfs.IsKind(err, dfs.DeadlineExceeded) }
 
