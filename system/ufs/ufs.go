@@ -212,7 +212,8 @@ type AttrSetter interface {
 }
 
 // Hierarchical is implemented by stores that keep owners and modes, and rename directories
-// atomically, but have no symbolic links.
+// atomically, but have no symbolic links. They have no setgid bit either, and give every new entry
+// the group of its directory.
 type Hierarchical interface {
 	// POSIX does nothing. It only marks the store.
 	POSIX()

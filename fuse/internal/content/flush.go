@@ -320,6 +320,9 @@ func (f *File) Publish(c *client.Client, path dfs.Path, o ...client.CreateOption
 	own.ID = created.ID
 	own.Version = created.Version
 	own.Path = path
+	if groups := c.Identity().Groups; len(groups) > 0 && own.Group == groups[0] {
+		own.Group = created.Group // The directory may give new files its own group.
+	}
 	f.markFlushed(new(own), version.LineageOf(&own))
 
 	a := client.Attributes{Mode: new(own.PlainMode()), Only: created.ID}

@@ -27,6 +27,8 @@ type Mount struct {
 	// Symlinks is set if it also has symbolic links. Both are determined when the store is mounted.
 	POSIX    bool `json:",omitempty"`
 	Symlinks bool `json:",omitempty"`
+	// InheritsGroup is set if the store gives every new entry the group of its directory.
+	InheritsGroup bool `json:",omitempty"`
 	// HashScope is set if the store's fingerprints are hashes of the content. It identifies the
 	// ufs.Immutable.Repository that vouches for them. Files with the same scope and fingerprint
 	// share their cached data.

@@ -86,7 +86,7 @@ func (e *Evaluator) planAtomic(r *Request, id dfs.InodeID, open openWrite, lengt
 
 	if c.Replaced == nil {
 		c.File = open.pendingInode(id)
-		e.placeInode(r, c.File, c.target.deepest, c.target.deepest.ID)
+		e.placeInode(r, p, c.File, c.target.deepest, c.target.deepest.ID)
 		growth := dfs.Quota{Inodes: int64(c.target.missing), Bytes: length}
 		return c, e.checkQuota(r, c.target.deepest.ID, 0, growth, "write", p)
 	}

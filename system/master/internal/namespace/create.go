@@ -78,7 +78,7 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 
-		out.Inode = t.newFile(&r, parent, f.deepest.ID, p.Name(), op)
+		out.Inode = t.newFile(&r, parent, f.deepest.ID, p, op)
 		return nil
 	})
 	return out, err
@@ -226,10 +226,12 @@ func newInode(id dfs.InodeID, version uint64, op *proto.CreateFile) *inodestore.
 	return n
 }
 
-// placeInode gives the new inode n the parent, ownership and ACL that it gets when r creates it in
-// that directory. existing is the nearest directory that the transaction has not created.
-func (e *Evaluator) placeInode(r *Request, n, parent *inodestore.Inode, existing dfs.InodeID) {
-	n.Parent, n.Owner, n.Group = parent.ID, r.Identity.User, groupOf(r, parent)
+// placeInode gives the new inode n, whose path is p, the parent, ownership and ACL that it gets
+// when r creates it in that directory. existing is the nearest directory that the transaction has
+// not created.
+func (e *Evaluator) placeInode(r *Request, p dfs.Path, n, parent *inodestore.Inode, existing dfs.InodeID) {
+	mount, _ := e.m.Mounts().Resolve(p)
+	n.Parent, n.Owner, n.Group = parent.ID, r.Identity.User, groupOf(r, mount, parent)
 	inherit(n, parent)
 	n.Explicit = n.Mode&0o044 != 0o044 // A private file stays so if its directory is opened.
 
@@ -239,12 +241,12 @@ func (e *Evaluator) placeInode(r *Request, n, parent *inodestore.Inode, existing
 // newFile creates a file. Unless op.Empty is set, the file has a write in progress, and its state
 // is NotPersisted until the write completes.
 func (t *txn) newFile(
-	r *Request, parent *inodestore.Inode, existing dfs.InodeID, name string, op *proto.CreateFile,
+	r *Request, parent *inodestore.Inode, existing dfs.InodeID, p dfs.Path, op *proto.CreateFile,
 ) *inodestore.Inode {
 	n := newInode(dfs.InodeID(t.newID()), 1, op)
-	n.Name = name
+	n.Name = p.Name()
 	n.ModTime = t.e.now()
-	t.e.placeInode(r, n, parent, existing)
+	t.e.placeInode(r, p, n, parent, existing)
 
 	if op.Readable {
 		n.Version, n.LastVersion = 1, 2

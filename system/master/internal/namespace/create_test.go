@@ -5,6 +5,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/testenv"
 )
@@ -146,6 +147,31 @@ func testSpecialFiles(t *testing.T) {
 	}
 	if got := l.peek(t, "/p").Target; got != "fifo" {
 		t.Errorf("it is %q", got)
+	}
+}
+
+// TestMountInheritsGroup checks that new entries get their directory's group, without a set-GID
+// bit, in a store that has that rule.
+func TestMountInheritsGroup(t *testing.T) { testenv.Virtual(t, testMountInheritsGroup) }
+
+func testMountInheritsGroup(t *testing.T) {
+	l := newLeader(t)
+	out, err := l.e.Mount(background, asRoot,
+		mounttable.Mount{Path: "/m", URI: "mem://a", POSIX: true, InheritsGroup: true})
+	done(t, out, err)
+	out, err = l.e.SetAttribute(background, asRoot, "/m",
+		&proto.SetAttribute{Mode: new(uint32(0o777)), Group: new("team")}, nil)
+	done(t, out, err)
+
+	ann := Request{Identity: dfs.Identity{User: "ann", Groups: []string{"staff"}}, Superuser: "root"}
+	out, err = l.e.MakeDirectory(background, ann, "/m/a/b/c", &proto.MakeDirectory{Mode: 0o755, Recursive: true}, false)
+	done(t, out, err)
+	l.create(t, ann, "/m/a/f", dfs.WriteMustCache)
+
+	for _, p := range []dfs.Path{"/m/a", "/m/a/b", "/m/a/b/c", "/m/a/f"} {
+		if n := l.peek(t, p); n.Group != "team" || n.Mode&modeSetGID != 0 {
+			t.Errorf("%s has the group %s and the mode %o", p, n.Group, n.Mode)
+		}
 	}
 }
 

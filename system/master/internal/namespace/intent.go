@@ -297,7 +297,7 @@ func (e *Evaluator) AdoptDirectory(
 
 		after := *f.inode
 		after.Mode, after.Owner, after.Group, after.Persist = op.Mode&0o7777, r.Identity.User,
-			groupOf(&r, f.parent), dfs.Persisted
+			groupOf(&r, mount, f.parent), dfs.Persisted
 		after.Held = ""
 		inherit(&after, f.parent)
 		t.markIfDistinct(f.parent, &after, p)

@@ -52,7 +52,7 @@ func (e *Evaluator) MakeDirectory(
 			return err
 		}
 
-		out.Inode = t.newDirectory(&r, parent, p.Name(), op.Mode, state, true)
+		out.Inode = t.newDirectory(&r, parent, p, op.Mode, state, true)
 		// Modifying the new inode is safe, because it is not shared before the commit.
 		recordStored(out.Inode, r.Stored)
 		out.Inode.Prunable = op.ImplicitParents && op.Mode&0o055 == 0o055
@@ -140,9 +140,9 @@ func (t *txn) parents(
 	}
 
 	names := p.Components()
-	for _, name := range names[len(names)-f.missing : len(names)-1] {
+	for i, name := range names[len(names)-f.missing : len(names)-1] {
 		parent := dir
-		dir = t.newDirectory(r, parent, name, mode, persist, true)
+		dir = t.newDirectory(r, parent, ancestor(p, f.missing-1-i), mode, persist, true)
 		dir.Prunable = o.GetImplicitParents()
 		dir.Expected = expectedBelow(parent, name)
 		t.markIfDistinct(parent, dir, p)
@@ -153,12 +153,13 @@ func (t *txn) parents(
 // newDirectory creates a directory. If the argument empty is true, the directory has no entries in
 // the under store either, so there is nothing to load.
 func (t *txn) newDirectory(
-	r *Request, parent *inodestore.Inode, name string, mode uint32, persist dfs.PersistState, empty bool,
+	r *Request, parent *inodestore.Inode, p dfs.Path, mode uint32, persist dfs.PersistState, empty bool,
 ) *inodestore.Inode {
+	mount, _ := t.e.m.Mounts().Resolve(p)
 	n := &inodestore.Inode{
-		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: name, Type: dfs.TypeDirectory,
+		ID: dfs.InodeID(t.newID()), Parent: parent.ID, Name: p.Name(), Type: dfs.TypeDirectory,
 		Mode:  mode&0o7777 | parent.Mode&modeSetGID,
-		Owner: r.Identity.User, Group: groupOf(r, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
+		Owner: r.Identity.User, Group: groupOf(r, mount, parent), ModTime: t.e.now(), Persist: persist, Loaded: empty,
 	}
 
 	if empty { // A mount point inherits no ACL.
@@ -176,10 +177,12 @@ func (t *txn) newDirectory(
 	return n
 }
 
-// groupOf returns the group of an entry that r creates in parent. It is the user's first group,
-// unless parent has the setgid bit or the user has no groups.
-func groupOf(r *Request, parent *inodestore.Inode) string {
-	if len(r.Identity.Groups) > 0 && parent.Mode&modeSetGID == 0 {
+// groupOf returns the group of an entry that r creates in parent, which is in mount. It is the
+// user's first group, unless parent has the setgid bit, the mount's store treats every directory as
+// if it had, or the user has no groups. mount may be nil.
+func groupOf(r *Request, mount *mounttable.Mount, parent *inodestore.Inode) string {
+	inherits := parent.Mode&modeSetGID != 0 || (mount != nil && mount.InheritsGroup)
+	if len(r.Identity.Groups) > 0 && !inherits {
 		return r.Identity.Groups[0]
 	}
 	return parent.Group

@@ -42,7 +42,7 @@ func (e *Evaluator) Mount(ctx context.Context, r Request, m mounttable.Mount) (O
 			if err != nil {
 				return err
 			}
-			dir = t.newDirectory(&r, parent, m.Path.Name(), 0o755, dfs.Persisted, false)
+			dir = t.newDirectory(&r, parent, m.Path, 0o755, dfs.Persisted, false)
 		} else if err := e.checkMountPoint(dir, m.Path); err != nil {
 			return err
 		}

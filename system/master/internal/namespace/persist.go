@@ -370,14 +370,14 @@ func CheckRemoval(r *Request, parent, n *inodestore.Inode, p dfs.Path) error {
 
 // NewAttributes returns the attributes that an entry created by r in parent gets in the under
 // store. With a default ACL, the mode grants no more than the ACL does.
-func NewAttributes(r *Request, parent *inodestore.Inode, mode uint32) ufs.Attributes {
+func NewAttributes(r *Request, mount *mounttable.Mount, parent *inodestore.Inode, mode uint32) ufs.Attributes {
 	if a := dfs.ACLIn(parent.Xattr, dfs.DefaultACLXattr); a != nil {
 		mode = a.Limit(mode)
 		if !parent.StoreACL {
 			mode = a.Plain(mode)
 		}
 	}
-	return ufs.Attributes{Mode: mode, Owner: r.Identity.User, Group: groupOf(r, parent)}
+	return ufs.Attributes{Mode: mode, Owner: r.Identity.User, Group: groupOf(r, mount, parent)}
 }
 
 // PlainAttributes returns the attributes that n should have in an under store, which gets no ACL.

@@ -30,7 +30,9 @@ func (c *call) newAttributes(r *namespace.Request, p dfs.Path, mode uint32) ufs.
 	if err != nil {
 		return ufs.Attributes{Mode: mode}
 	}
-	return namespace.NewAttributes(r, parent, mode)
+
+	mount, _ := c.State.Mounts().Resolve(p)
+	return namespace.NewAttributes(r, mount, parent, mode)
 }
 
 // makeMissingParents creates the ancestors of p that do not exist, one mutation each, as r's user.

@@ -79,8 +79,9 @@ func (c *call) seal(options map[string]string) map[string]string {
 }
 
 // inspectStore verifies that m's store can be opened with m's options, and returns the store's
-// root. It sets m.POSIX and m.Symlinks. If the store has an ID and m.Options has no
-// ufs.OptionStoreID yet, it adds that option. It also records the commit of a ufs.Immutable store.
+// root. It sets m.POSIX, m.Symlinks and m.InheritsGroup. If the store has an ID and m.Options has
+// no ufs.OptionStoreID yet, it adds that option. It also records the commit of a ufs.Immutable
+// store.
 func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (_ ufs.Entry, err error) {
 	const op = "inspect under store"
 	defer func() { err = ufs.FinalError(err) }() // A mistyped endpoint is no outage to wait for.
@@ -108,6 +109,7 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (_ ufs.Entr
 
 	_, m.Symlinks = ufs.As[ufs.Symlinker](store)
 	m.POSIX = ufs.IsPOSIX(store)
+	m.InheritsGroup = ufs.Supports[ufs.Hierarchical](store)
 	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode} {
 		if _, set := m.Options[name]; set && m.POSIX {
 			return root, dfs.Errorf(dfs.InvalidArgument, op, m.URI,
