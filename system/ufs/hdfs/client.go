@@ -1,19 +1,19 @@
 package hdfs
 
 import (
+	"context"
+	"errors"
 	"math"
+	"net"
 	"os"
 	"path"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
@@ -34,6 +34,8 @@ type pool struct {
 
 	mu      sync.Mutex
 	clients []*client // those that may be acquired
+	// first is the index in options.Addresses of the NameNode that a new client tries first.
+	first int
 }
 
 // client is a connection to the NameNode. Its methods take absolute names, and return the errors of
@@ -43,9 +45,8 @@ type client struct {
 	pool     *pool
 	connect  func() error // returns the same result every time
 	defaults hdfs.ServerDefaults
-	namenode interface {
-		Execute(method string, request, response proto.Message) error
-	}
+	namenode nameNodeConnection
+	address  *atomic.Pointer[string] // of the NameNode that was dialed last
 
 	// These are guarded by pool.mu.
 	users int
@@ -81,19 +82,72 @@ func (p *pool) acquire() (*client, error) {
 	return c, nil
 }
 
-// dial connects to the active NameNode.
-func (c *client) dial() (err error) {
-	c.Client, err = hdfs.NewClient(c.pool.options)
+// use calls f with a client, which it retires if f fails with Unavailable.
+func (p *pool) use(f func(*client) error) error {
+	c, err := p.acquire()
 	if err != nil {
 		return err
 	}
-	// The library lacks a no-replace rename, a listing that starts after a name, and millisecond
-	// timestamps. Those requests use its unexported connection, obtained by reflection.
-	field := reflect.ValueOf(c.Client).Elem().FieldByName("namenode")
-	reflect.ValueOf(&c.namenode).Elem().Set(reflect.NewAt(field.Type(), field.Addr().UnsafePointer()).Elem())
-	c.defaults, err = c.ServerDefaults()
+	defer c.release()
+	return c.retireIfUnavailable(f(c))
+}
+
+// call is client.call on any client.
+func (p *pool) call(method, message string, values fields) (response protoreflect.Message, err error) {
+	err = p.use(func(c *client) (err error) {
+		response, err = c.call(method, message, values)
+		return err
+	})
+	return response, err
+}
+
+// dial connects to the active NameNode. The library skips a NameNode that is a standby or refuses
+// connections, but gives up at one that hangs. So dial tries again, beginning after that one.
+func (c *client) dial() (err error) {
+	for range c.pool.options.Addresses {
+		if c.Client != nil {
+			go c.Client.Close() // It waits for a renewal of leases, which may hang too.
+		}
+		if err = c.dialOnce(); !errors.Is(err, os.ErrDeadlineExceeded) {
+			break
+		}
+	}
 	return err
 }
+
+// dialOnce tries the NameNodes in turn, beginning with the one that was active last.
+func (c *client) dialOnce() (err error) {
+	p := c.pool
+	options := p.options
+	p.mu.Lock()
+	options.Addresses = slices.Concat(options.Addresses[p.first:], options.Addresses[:p.first])
+	p.mu.Unlock()
+
+	dialed := new(atomic.Pointer[string])
+	c.address = dialed
+	options.NamenodeDialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		dialed.Store(&address)
+		return dial(ctx, network, address)
+	}
+
+	c.Client, err = hdfs.NewClient(options)
+	if err != nil {
+		return err
+	}
+	c.namenode = connectionOf(c.Client)
+	c.defaults, err = c.ServerDefaults()
+
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.first = slices.Index(p.options.Addresses, c.nameNodeAddress())
+	if err != nil {
+		p.first = (p.first + 1) % len(p.options.Addresses)
+	}
+	return err
+}
+
+// nameNodeAddress returns the address of the NameNode that has received the last request.
+func (c *client) nameNodeAddress() string { return *c.address.Load() }
 
 // retireIfUnavailable returns err, and retires the client if err is Unavailable. Otherwise the
 // library would skip the failed NameNode for five seconds, even if that NameNode has just become
@@ -125,6 +179,13 @@ func (c *client) closeIfUnused() {
 	}
 }
 
+// retain adds a user to a client that the caller is using. That user must release it.
+func (c *client) retain() {
+	c.pool.mu.Lock()
+	defer c.pool.mu.Unlock()
+	c.users++
+}
+
 func (c *client) release() {
 	p := c.pool
 	p.mu.Lock()
@@ -145,30 +206,12 @@ func (p *pool) close() {
 	}
 }
 
-// fields are the fields of a request, by their names in Hadoop's ClientNamenodeProtocol.proto.
-type fields map[protoreflect.Name]any
-
 // call sends an RPC to the NameNode. message is the common prefix of the names of the request and
 // response types, such as "GetFileInfo".
 func (c *client) call(method, message string, values fields) (protoreflect.Message, error) {
-	var messages [2]protoreflect.Message
-	for i, suffix := range []string{"RequestProto", "ResponseProto"} {
-		t, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName("hadoop.hdfs." + message + suffix))
-		if err != nil {
-			return nil, err
-		}
-		messages[i] = t.New()
-	}
-
-	request, response := messages[0], messages[1]
-	for name, value := range values {
-		request.Set(request.Descriptor().Fields().ByName(name), protoreflect.ValueOf(value))
-	}
+	request := newMessage(message+"RequestProto", values)
+	response := newMessage(message+"ResponseProto", nil)
 	return response, c.namenode.Execute(method, request.Interface(), response.Interface())
-}
-
-func field(m protoreflect.Message, name protoreflect.Name) protoreflect.Value {
-	return m.Get(m.Descriptor().Fields().ByName(name))
 }
 
 // stat returns the status of name, with block locations if it is a file. Unlike the library's Stat,
@@ -176,7 +219,7 @@ func field(m protoreflect.Message, name protoreflect.Name) protoreflect.Value {
 func (c *client) stat(name string) (*hdfs.FileStatus, error) {
 	if !c.pool.oldNameNode.Load() {
 		st, err := c.fileInfo("getLocatedFileInfo", name)
-		if !isUnknownMethod(err) {
+		if !isException(err, "RpcNoSuchMethodException") {
 			return st, err
 		}
 		c.pool.oldNameNode.Store(true)

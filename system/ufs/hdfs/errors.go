@@ -3,6 +3,7 @@ package hdfs
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"strings"
 	"syscall"
@@ -29,8 +30,22 @@ var exceptions = map[string]dfs.Kind{
 	"SafeModeException":                dfs.Unavailable,
 	"StandbyException":                 dfs.Unavailable,
 	"RetriableException":               dfs.Unavailable,
-	"NotReplicatedYetException":        dfs.Unavailable,
+	"ObserverRetryOnActiveException":   dfs.Unavailable,
+	// A DataNode's WebHDFS reports these when it cannot reach the NameNode.
+	"ConnectException":        dfs.Unavailable,
+	"ConnectTimeoutException": dfs.Unavailable,
+	"NoRouteToHostException":  dfs.Unavailable,
+	"SocketException":         dfs.Unavailable,
+	"SocketTimeoutException":  dfs.Unavailable,
+	"EOFException":            dfs.Unavailable,
 }
+
+var (
+	errMissingBlock = dfs.Errorf(dfs.UnderStore, "", "",
+		"a block of the file is missing or corrupt in HDFS: check the file with hdfs fsck")
+	errChangedWhileOpening = dfs.Errorf(dfs.Unavailable, "", "",
+		"the file changed while it was being opened: try again")
+)
 
 // classify returns the kind and message for an error of the library. The library reports most
 // failures of a connection as plain text, so any error that is not known is Unavailable.
@@ -50,6 +65,8 @@ func classify(err error) (dfs.Kind, string) {
 		class := remote.Exception()[strings.LastIndexAny(remote.Exception(), ".$")+1:]
 		if strings.Contains(message, "is not a directory") {
 			return dfs.NotDirectory, message
+		} else if strings.Contains(message, "There are 0 datanode(s) running") { // as after a restart
+			return dfs.Unavailable, message
 		} else if kind, known := exceptions[class]; known {
 			return kind, message
 		}
@@ -68,6 +85,8 @@ func classify(err error) (dfs.Kind, string) {
 		return dfs.PermissionDenied, "HDFS does not allow the mount's user to do that"
 	case err == os.ErrInvalid:
 		return dfs.InvalidArgument, "HDFS does not allow this name"
+	case text == "no available datanodes" || text == "invalid checksum": // The library has tried all replicas.
+		return classify(errMissingBlock)
 	case strings.Contains(text, "StandbyException"):
 		return dfs.Unavailable, "no NameNode is active; if there are several, mount their name service: " + text
 	case strings.Contains(text, "SASL handshake") && !strings.Contains(text, "Networking_Error"):
@@ -87,10 +106,21 @@ func kindOf(err error) (kind dfs.Kind) {
 
 func isAbsent(err error) bool { return kindOf(err) == dfs.NotFound || kindOf(err) == dfs.NotDirectory }
 
-// isUnknownMethod reports whether the NameNode does not have the RPC that returned err.
-func isUnknownMethod(err error) bool {
+// isException reports whether err is an exception of the NameNode with the given simple name.
+func isException(err error, class string) bool {
 	var remote hdfs.Error
-	return errors.As(err, &remote) && strings.HasSuffix(remote.Exception(), ".RpcNoSuchMethodException")
+	return errors.As(err, &remote) && strings.HasSuffix(remote.Exception(), "."+class)
+}
+
+// isNoDataNode reports whether the NameNode has found too few DataNodes for a new block.
+func isNoDataNode(err error) bool {
+	var remote hdfs.Error
+	return errors.As(err, &remote) && strings.Contains(remote.Message(), "datanode(s) running")
+}
+
+func isDialError(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "dial"
 }
 
 // convert converts an error of the library to a dfs.Error whose path is the URI of p. It returns

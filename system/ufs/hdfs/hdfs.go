@@ -1,5 +1,6 @@
 // Package hdfs implements an under store on HDFS, using colinmarc/hdfs, which speaks the native
-// protocols of the NameNode and the DataNodes.
+// protocols of the NameNode and the DataNodes. The driver writes blocks itself (see upload), and
+// reads erasure-coded files through WebHDFS.
 //
 // A file is written under a temporary name and then renamed. Renames are atomic, also of
 // directories. A fingerprint is a hash of the file's ID, length and modification time.
@@ -28,6 +29,11 @@ type Store struct {
 	authority, root        string
 	pool                   *pool
 	replication, blockSize int64 // of new files; 0 selects the NameNode's default
+
+	// dataNodeTimeout is how long DataNodes wait for their clients, and for each other.
+	dataNodeTimeout time.Duration
+	failed          *failedDataNodes
+	web             *webHDFS
 }
 
 // Open opens the store at hdfs://authority/root, with the options that docs/guide/stores/hdfs.md
@@ -39,7 +45,7 @@ func Open(ctx context.Context, h host.Host, authority, root string, mountOptions
 	var o options
 	err := ufs.ParseOptions("hdfs", mountOptions, map[string]any{
 		"conf_dir": &o.confDir, "user": &o.user, "principal": &o.principal, "keytab": &o.keytab,
-		"krb5_conf": &o.krb5Conf, "replication": &s.replication, "block_size": &s.blockSize,
+		"krb5_conf": &o.krb5Conf, "replication": &s.replication, "block_size": &s.blockSize, "ca": &o.ca,
 	})
 	if err == nil {
 		err = ufs.CheckPath(op, root)
@@ -53,7 +59,14 @@ func Open(ctx context.Context, h host.Host, authority, root string, mountOptions
 		return nil, err
 	}
 
+	// A DataNode may wait for a hung one before it decodes the data from the others.
+	s.web, err = newWebHDFS(o.ca, 2*s.dataNodeTimeout+timeoutPerDataNode)
+	if err != nil {
+		return nil, err
+	}
+
 	s.pool = &pool{options: clientOptions}
+	s.failed = newFailedDataNodes(h)
 	e, err := s.Stat(ctx, "")
 	if err == nil && !e.Dir {
 		err = dfs.Errorf(dfs.NotDirectory, op, s.uri(""), "it is a file: mount its directory")
@@ -62,7 +75,7 @@ func Open(ctx context.Context, h host.Host, authority, root string, mountOptions
 	}
 
 	if err != nil {
-		s.pool.close()
+		_ = s.Close() // It cannot fail.
 		return nil, err
 	}
 	return s, nil
@@ -71,6 +84,7 @@ func Open(ctx context.Context, h host.Host, authority, root string, mountOptions
 // Close implements ufs.Store. Open streams keep their connections.
 func (s *Store) Close() error {
 	s.pool.close()
+	s.failed.stop()
 	return nil
 }
 
@@ -95,14 +109,7 @@ func (s *Store) do(ctx context.Context, op, p string, f func(*client) error) err
 		return err
 	}
 
-	return s.convert(s.await(ctx, func() error {
-		c, err := s.pool.acquire()
-		if err != nil {
-			return err
-		}
-		defer c.release()
-		return c.retireIfUnavailable(f(c))
-	}), op, p)
+	return s.convert(s.await(ctx, func() error { return s.pool.use(f) }), op, p)
 }
 
 // await calls f in the background, because the library takes no contexts. It waits until f returns
@@ -150,6 +157,12 @@ func entryOf(p string, st *hdfs.FileStatus) ufs.Entry {
 
 // isOpen reports whether a client has a file open for writing. st must include block locations.
 func isOpen(st *hdfs.FileStatus) bool { return st.GetLocations().GetUnderConstruction() }
+
+// nameOfInode returns a name for a file that stays valid if the file, or a directory above it, is
+// renamed.
+func nameOfInode(st *hdfs.FileStatus) string {
+	return fmt.Sprintf("/.reserved/.inodes/%d", st.GetFileId())
+}
 
 func isDir(st *hdfs.FileStatus) bool { return st.GetFileType().String() == "IS_DIR" }
 

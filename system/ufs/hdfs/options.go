@@ -21,11 +21,14 @@ import (
 // ioTimeout limits the wait for one response of a NameNode or DataNode.
 const ioTimeout = 30 * time.Second
 
-// options are the under-store mount options that configure the library.
-type options struct{ confDir, user, principal, keytab, krb5Conf string }
+// defaultDataNodeTimeout is the default of dfs.client.socket-timeout.
+const defaultDataNodeTimeout = time.Minute
 
-// resolve combines o with Hadoop's configuration files. It also takes the replication for s from
-// them.
+// options are the under-store mount options that configure the library.
+type options struct{ confDir, user, principal, keytab, krb5Conf, ca string }
+
+// resolve combines o with Hadoop's configuration files. It also takes the replication and the
+// timeout for s from them.
 func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err error) {
 	var conf hadoopconf.HadoopConf
 	if o.confDir == "" {
@@ -49,6 +52,11 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 	configured, _ := strconv.ParseInt(conf["dfs.replication"], 10, 16) // If it is missing, this is 0.
 	s.replication = cmp.Or(s.replication, configured)
 
+	s.dataNodeTimeout = defaultDataNodeTimeout
+	if milliseconds, _ := strconv.Atoi(conf["dfs.client.socket-timeout"]); milliseconds > 0 {
+		s.dataNodeTimeout = time.Duration(milliseconds) * time.Millisecond
+	}
+
 	c = hdfs.ClientOptionsFromConf(conf)
 	if service := conf.NamenodesForNameservice(authority); service != nil {
 		c.Addresses = service
@@ -67,8 +75,7 @@ func (o options) resolve(authority string, s *Store) (c hdfs.ClientOptions, err 
 			"no NameNode is configured: mount hdfs://HOST:PORT/PATH, or set conf_dir")
 	}
 
-	dial := (&net.Dialer{Timeout: 5 * time.Second, KeepAlive: 15 * time.Second}).DialContext
-	c.NamenodeDialFunc, c.DatanodeDialFunc = dial, dial
+	c.DatanodeDialFunc = dialWithTimeout(min(ioTimeout, s.dataNodeTimeout))
 	c.NamenodeReadTimeout, c.NamenodeWriteTimeout = ioTimeout, ioTimeout
 	c.User = cmp.Or(o.user, os.Getenv("HADOOP_USER_NAME"))
 	if c.User == "" {

@@ -3,16 +3,12 @@ package hdfs
 import (
 	"context"
 	"io"
-	"time"
 
 	"github.com/colinmarc/hdfs/v2"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
 )
-
-var errErasureCoded = dfs.Errorf(dfs.UnsupportedFeature, "", "",
-	"erasure-coded files are not supported: use a directory with replication")
 
 var errOpenForWriting = dfs.Errorf(dfs.Incomplete, "", "",
 	"another program has it open for writing, so HDFS does not know its length: wait until it is closed")
@@ -24,8 +20,9 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 	}
 
 	r := &reader{s: s, ctx: ctx, path: p}
-	err := s.do(ctx, "open", p, func(c *client) (err error) {
-		r.file, err = c.Open(s.name(p))
+	var web *webRead // set if the file is erasure-coded
+	err := s.do(ctx, "open", p, func(c *client) error {
+		file, err := c.Open(s.name(p))
 		if kindOf(err) == dfs.PermissionDenied {
 			if _, why := c.stat(s.name(p)); why != nil {
 				return why
@@ -36,18 +33,16 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 			return err
 		}
 
-		st := r.file.Stat().Sys().(*hdfs.FileStatus)
+		st := file.Stat().Sys().(*hdfs.FileStatus)
 		e := entryOf(p, st)
 		r.fingerprint, r.left = e.Fingerprint, min(length, max(e.Size-offset, 0))
 		if e.Dir {
 			return dfs.Errorf(dfs.IsDirectory, "", "", "only files can be read")
-		} else if r.left > 0 && st.GetEcPolicy() != nil {
-			return errErasureCoded
 		}
 
 		// An empty read looks up the blocks by name, so check afterwards that they are those of
 		// this file. For an open file it also asks a DataNode, whose error does not matter.
-		_, lookupErr := r.file.Read(nil)
+		_, lookupErr := file.Read(nil)
 		now, err := c.stat(s.name(p))
 		switch {
 		case err != nil:
@@ -57,35 +52,41 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 		case lookupErr != nil && lookupErr != io.EOF:
 			return lookupErr
 		case entryOf(p, now).Fingerprint != r.fingerprint:
-			return dfs.Errorf(dfs.Unavailable, "", "", "the file changed while it was being opened: try again")
+			return errChangedWhileOpening
+		case r.left > 0 && now.GetEcPolicy() != nil:
+			web, err = s.newWebRead(c, s.name(p), now, offset, r.left)
+			return err
 		}
 
-		_, err = r.file.Seek(min(offset, e.Size), io.SeekStart)
+		if deadline, ok := ctx.Deadline(); ok {
+			_ = file.SetDeadline(deadline) // There is no connection yet that could fail.
+		}
+		r.content = file
+		_, err = file.Seek(min(offset, e.Size), io.SeekStart)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
+
+	if web != nil {
+		r.content, err = s.openWeb(ctx, web)
+		if err != nil {
+			return nil, s.convert(err, "open", p)
+		}
+	}
 	return r, nil
 }
 
-// reader reads a range of a file from the DataNodes. The library verifies their checksums.
+// reader reads a range of a file from the DataNodes. The library verifies their checksums, or else
+// the DataNode that decodes the file does.
 type reader struct {
 	s           *Store
 	ctx         context.Context
 	path        string
-	file        *hdfs.FileReader
+	content     io.ReadCloser
 	left        int64
 	fingerprint string
-}
-
-// deadline returns the time by which the next exchange with a DataNode must end.
-func deadline(ctx context.Context) time.Time {
-	limit := time.Now().Add(ioTimeout)
-	if own, ok := ctx.Deadline(); ok && own.Before(limit) {
-		return own
-	}
-	return limit
 }
 
 // Read implements io.Reader. A file that ends early is an Unavailable error.
@@ -94,10 +95,13 @@ func (r *reader) Read(p []byte) (n int, err error) {
 		return 0, io.EOF
 	}
 	if err = r.ctx.Err(); err == nil {
-		_ = r.file.SetDeadline(deadline(r.ctx)) // The read reports a closed connection.
-		n, err = r.file.Read(p[:min(int64(len(p)), r.left)])
+		n, err = r.content.Read(p[:min(int64(len(p)), r.left)])
 	}
+
 	r.left -= int64(n)
+	if r.left == 0 {
+		return n, nil // A response can return its last bytes together with io.EOF.
+	}
 	return n, r.s.convert(err, "read", r.path)
 }
 
@@ -108,6 +112,6 @@ func (r *reader) Fingerprint() string { return r.fingerprint }
 
 // Close implements io.Closer.
 func (r *reader) Close() error {
-	_ = r.file.Close() // The connection may have failed, which Read has reported.
+	_ = r.content.Close() // The connection may have failed, which Read has reported.
 	return nil
 }

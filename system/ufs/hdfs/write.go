@@ -3,24 +3,24 @@ package hdfs
 import (
 	"cmp"
 	"context"
-	"errors"
-	"fmt"
+	"crypto/cipher"
 	"os"
 	"path"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/colinmarc/hdfs/v2"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// maxBufferedBytes is how much of a file a writer keeps in memory. The library cannot continue a
-// file after an error, so only a file up to this size can be retried, by writing it again.
+// maxBufferedBytes is how much of a file a writer keeps in memory, until the DataNodes have
+// acknowledged it. It is a multiple of chunkBytes.
 const maxBufferedBytes = 16 << 20
+
+var errErasureCoded = dfs.Errorf(dfs.UnsupportedFeature, "", "",
+	"erasure-coded files can be read but not written: use a directory with replication")
 
 // writer writes a temporary file, and then renames it. Its exchanges with HDFS run in the
 // background, and hold mu, so that one that has outlived its context does not overlap the next.
@@ -30,18 +30,21 @@ type writer struct {
 	ctx  context.Context
 	path string
 
-	mu       sync.Mutex
-	buffer   []byte
-	streamed bool  // data has been sent that is no longer in buffer
-	failure  error // why the write cannot continue
-	done     bool
+	mu        sync.Mutex
+	buffer    []byte
+	offset    int64 // of buffer in the file
+	encrypted int   // how much of buffer is encrypted
+	ended     bool  // Prepare has been called
+	failure   error // why the write cannot continue
+	done      bool
 	// uncertain is set once the rename of the temporary file has been sent, unless it has clearly
 	// failed. It is not guarded by mu.
 	uncertain atomic.Bool
 
 	temp        string           // the absolute name of the temporary file, or "" if there is none
-	leaseHolder *client          // holds the temporary file's HDFS lease; nil once the file is closed
-	file        *hdfs.FileWriter // nil once the temporary file is closed
+	leaseHolder *client          // renews the temporary file's HDFS lease; nil unless the file is open
+	upload      *upload          // nil unless the temporary file is open
+	cipher      cipher.Stream    // nil outside encryption zones
 	finished    *hdfs.FileStatus // of the closed temporary file
 }
 
@@ -74,58 +77,64 @@ func (s *Store) closestAncestor(c *client, p string) (string, error) {
 
 // createTemp creates the temporary file, with mode 0600, in the closest existing ancestor of the
 // target. It thus inherits the target's group, default ACL and encryption zone.
-func (w *writer) createTemp() (err error) {
+func (w *writer) createTemp(c *client) error {
 	s := w.s
-	w.leaseHolder, err = s.pool.acquire()
-	if err != nil {
-		return err
+	if w.temp != "" { // An earlier attempt may have created it.
+		if err := c.Remove(w.temp); kindOf(err) == dfs.Unavailable {
+			return err
+		}
 	}
 
-	dir, err := s.closestAncestor(w.leaseHolder, w.path)
+	dir, err := s.closestAncestor(c, w.path)
 	if err != nil {
 		return err
 	}
 
 	w.temp = path.Join(dir, s.temporaryName())
-	w.file, err = w.leaseHolder.CreateFile(w.temp,
-		int(cmp.Or(s.replication, int64(w.leaseHolder.defaults.Replication))),
-		cmp.Or(s.blockSize, w.leaseHolder.defaults.BlockSize), 0o600)
-	if err != nil {
-		return w.leaseHolder.retireIfUnavailable(err)
-	}
-
-	st, err := w.leaseHolder.stat(w.temp)
+	blockSize := cmp.Or(s.blockSize, c.defaults.BlockSize)
+	file, err := c.CreateFile(w.temp, int(cmp.Or(s.replication, int64(c.defaults.Replication))), blockSize, 0o600)
 	if err != nil {
 		return err
 	}
 
-	// This name stays valid if a directory above the file is renamed.
-	w.temp = fmt.Sprintf("/.reserved/.inodes/%d", st.GetFileId())
+	st, err := c.stat(w.temp)
+	if err != nil {
+		return err
+	}
+
+	w.temp = nameOfInode(st)
 	if st.GetEcPolicy() != nil {
 		return errErasureCoded
 	}
+
+	w.cipher, err = cipherOf(file)
+	if err != nil {
+		return err
+	}
+
+	c.retain()
+	w.leaseHolder = c
+	w.upload = &upload{s: s, name: w.temp, fileID: st.GetFileId(), holder: c.Name(), blockSize: blockSize}
 	return nil
+}
+
+// endUpload closes the connections that the open temporary file needs, if there is one.
+func (w *writer) endUpload() {
+	if w.upload != nil {
+		w.upload.close()
+		w.leaseHolder.release()
+	}
+	w.upload = nil
+	w.leaseHolder = nil
 }
 
 // discardTemp removes the temporary file. If that fails, the file stays hidden.
 func (w *writer) discardTemp() {
-	if w.file != nil {
-		_ = w.file.Abandon() // It closes the connection to the DataNodes.
+	w.endUpload()
+	if w.temp != "" {
+		_ = w.s.pool.use(func(c *client) error { return c.Remove(w.temp) })
 	}
-	if w.leaseHolder != nil {
-		w.leaseHolder.release()
-	}
-
-	if c, err := w.s.pool.acquire(); err == nil {
-		if w.temp != "" {
-			_ = c.retireIfUnavailable(c.Remove(w.temp))
-		}
-		c.release()
-	}
-
 	w.temp = ""
-	w.leaseHolder = nil
-	w.file = nil
 }
 
 // exchange calls f with mu held.
@@ -144,84 +153,88 @@ func (w *writer) exchange(ctx context.Context, op string, f func() error) error 
 
 // Write implements io.Writer.
 func (w *writer) Write(p []byte) (int, error) {
+	for written := 0; ; {
+		n, err := w.fill(p[written:])
+		written += n
+		if err != nil || written == len(p) {
+			return written, err
+		}
+
+		if err := w.exchange(w.ctx, "write", func() error { return w.send(w.ctx) }); err != nil {
+			return written, err
+		}
+	}
+}
+
+// fill appends as much of p to the buffer as fits.
+func (w *writer) fill(p []byte) (int, error) {
 	if !w.mu.TryLock() { // An earlier exchange has outlived its context, or the writer is aborted.
 		return 0, dfs.Errorf(dfs.Canceled, "write", w.path, "the write was canceled")
 	}
-
-	full := w.done || w.failure != nil || (len(w.buffer) > 0 && len(w.buffer)+len(p) > maxBufferedBytes)
-	prepared := w.finished != nil
-	w.mu.Unlock()
-
-	if prepared {
-		return 0, ufs.ErrWriterState("write", w.path)
-	}
-	if full {
-		if err := w.exchange(w.ctx, "write", func() error { return w.send(w.ctx, false) }); err != nil {
-			return 0, err
-		}
-	}
-
-	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	w.buffer = append(w.buffer, p...)
-	return len(p), nil
+	if w.failure != nil {
+		return 0, w.s.convert(w.failure, "write", w.path)
+	} else if w.done || w.ended {
+		return 0, ufs.ErrWriterState("write", w.path)
+	}
+
+	n := min(len(p), maxBufferedBytes-len(w.buffer))
+	w.buffer = append(w.buffer, p[:n]...)
+	return n, nil
 }
 
-var completeBackoff = flow.Backoff{Base: 2 * time.Millisecond, Max: 500 * time.Millisecond}
-
-// send writes the buffer to the temporary file, and closes that if last is set. After an error it
-// discards the temporary file. The call can then be repeated only if the buffer has all the data.
-func (w *writer) send(ctx context.Context, last bool) (err error) {
-	if w.temp == "" {
-		err = w.createTemp()
+// send writes the buffer to the temporary file, and closes that if the data has ended. It can be
+// repeated after an error, unless it has set w.failure.
+func (w *writer) send(ctx context.Context) error {
+	err := w.trySend(ctx)
+	if err == nil || kindOf(err) == dfs.Unavailable || ctx.Err() != nil {
+		return err
 	}
 
-	for data := w.buffer; err == nil && len(data) > 0; {
-		var n int
-		_ = w.file.SetDeadline(deadline(ctx)) // The write reports a closed connection.
-		n, err = w.file.Write(data[:min(len(data), dfs.PageSizeBytes)])
-		data = data[n:]
+	w.discardTemp()
+	if w.offset > 0 || w.encrypted > 0 { // The buffer no longer has the whole content.
+		w.failure = err
 	}
+	return err
+}
 
-	if err == nil && last {
-		_ = w.file.SetDeadline(deadline(ctx))
-		err = w.file.Close()
-		for attempt, limit := 1, deadline(ctx); errors.Is(err, hdfs.ErrReplicating) &&
-			time.Now().Before(limit); attempt++ {
-			if err = completeBackoff.Wait(ctx, w.s.h, attempt); err == nil {
-				err = w.file.Close()
-			}
-		}
-
-		if err == nil {
-			w.finished, err = w.leaseHolder.stat(w.temp)
+func (w *writer) trySend(ctx context.Context) error {
+	if w.upload == nil {
+		if err := w.s.pool.use(w.createTemp); err != nil {
+			return err
 		}
 	}
 
+	if w.cipher != nil {
+		w.cipher.XORKeyStream(w.buffer[w.encrypted:], w.buffer[w.encrypted:])
+		w.encrypted = len(w.buffer)
+	}
+	if err := w.upload.write(ctx, w.offset, w.buffer, w.ended); err != nil {
+		return err
+	}
+
+	if !w.ended {
+		w.offset += int64(len(w.buffer))
+		w.buffer = w.buffer[:0]
+		w.encrypted = 0
+		return nil
+	}
+
+	if err := w.upload.complete(ctx); err != nil {
+		return err
+	}
+
+	err := w.s.pool.use(func(c *client) (err error) {
+		w.finished, err = c.stat(w.temp)
+		return err
+	})
 	if err != nil {
-		if w.leaseHolder != nil {
-			_ = w.leaseHolder.retireIfUnavailable(err)
-		}
-
-		w.discardTemp()
-		if w.streamed {
-			kind, detail := classify(err)
-			if kind == dfs.Unavailable {
-				kind, detail = dfs.UnderStore, "the file cannot be continued, so write it again: "+detail
-			}
-			w.failure = dfs.Errorf(kind, "", "", "%s", detail)
-		}
-		return cmp.Or(w.failure, err)
+		return err
 	}
 
-	w.buffer, w.streamed = w.buffer[:0], true
-	if last {
-		w.leaseHolder.release()
-		w.buffer = nil
-		w.leaseHolder = nil
-		w.file = nil
-	}
+	w.endUpload()
+	w.buffer = nil
 	return nil
 }
 
@@ -229,8 +242,9 @@ func (w *writer) send(ctx context.Context, last bool) (err error) {
 func (w *writer) Prepare(ctx context.Context) (string, error) {
 	var fingerprint string
 	err := w.exchange(ctx, "commit", func() error {
+		w.ended = true
 		if w.finished == nil {
-			if err := w.send(ctx, true); err != nil {
+			if err := w.send(ctx); err != nil {
 				return err
 			}
 		}
@@ -255,14 +269,10 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	var st *hdfs.FileStatus
 	if err == nil {
 		err = w.exchange(ctx, "commit", func() error {
-			c, err := w.s.pool.acquire()
-			if err != nil {
+			return w.s.pool.use(func(c *client) (err error) {
+				st, err = w.publish(ctx, c, o)
 				return err
-			}
-			defer c.release()
-
-			st, err = w.publish(ctx, c, o)
-			return c.retireIfUnavailable(err)
+			})
 		})
 	}
 
