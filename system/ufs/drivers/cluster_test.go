@@ -81,6 +81,7 @@ func testCluster(t *testing.T, b *table, servers map[string]*server) {
 
 	if hdfs := servers["hdfs"]; hdfs != nil {
 		b.run(t, "OpenFiles", hdfs, "", func(t *testing.T) { c.testOpenFiles(t, hdfs) })
+		b.run(t, "DirectoryGroup", hdfs, "", func(t *testing.T) { c.testDirectoryGroup(t, hdfs) })
 	}
 
 	c.testRing(t, b, servers)

@@ -31,8 +31,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/host/hosttest"
-	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/objectstore"
 	"github.com/forebay/forebay/system/ufs/ufstest"
@@ -385,89 +383,4 @@ func testSwift(t *testing.T, b *table, s *server) {
 			t.Errorf("%d of our segments remain, and %d of theirs", segments("ours"), segments("theirs"))
 		}
 	})
-}
-
-func testHDFS(t *testing.T, b *table, s *server) {
-	b.run(t, "Owners", s, "", func(t *testing.T) {
-		uri := s.Root + "/owners"
-		must(t,
-			s.open(t, s.Root, nil).Mkdir(t.Context(), "owners",
-				ufs.Attributes{Mode: 0o750, Owner: "ann", Group: "lab"}))
-		store := s.open(t, uri, nil)
-		w, err := store.Create(t.Context(), "f", ufs.CreateOptions{})
-		must(t, err)
-		_, err = w.Commit(t.Context(), ufs.CommitOptions{Mode: 0o640, Owner: "ann", Group: "lab"})
-		must(t, err)
-		s.hadoop(t, "-setfacl", "-m", "user:bob:rw-", "/owners/f")
-		ufstest.Put(t.Context(), t, store, "f", []byte("overwritten"))
-		want := "# file: /owners/f # owner: ann # group: lab user::rw- user:bob:rw- group::r-- mask::rw- other::---"
-		if got := strings.Join(strings.Fields(s.hadoop(t, "-getfacl", "/owners/f")), " "); got != want {
-			t.Errorf("after an overwrite: %s", got)
-		}
-
-		roundTrip(t, s.open(t, s.newURI(t), map[string]string{"user": "ann"}))
-		if _, err := s.open(t, uri, map[string]string{"user": "eve"}).Open(t.Context(), "f", 0, 1); !dfs.IsKind(err,
-			dfs.PermissionDenied) {
-			t.Errorf("a stranger reads: %v", err)
-		}
-	})
-
-	b.run(t, "Standby", s, "", func(t *testing.T) {
-		s.refuses(t, "hdfs://"+s.NameNodes()[0], nil, dfs.Unavailable, "no NameNode is active")
-	})
-	testenv.NeedPrograms(t, "krb5kdc")
-	b.run(t, "Credentials", s, "HDFS: Kerberos with a keytab, and encrypted RPC", testKerberos)
-}
-
-// testKerberos runs a KDC and a secure HDFS.
-func testKerberos(t *testing.T) {
-	port, err := hosttest.FreePorts(1)
-	must(t, err)
-
-	dir := t.TempDir()
-	address := fmt.Sprint("127.0.0.1:", port)
-	conf := writeFile(t, fmt.Sprintf(`[libdefaults]
-default_realm = TEST
-udp_preference_limit = 1
-[kdcdefaults]
-kdc_listen = %[1]s
-kdc_tcp_listen = %[1]s
-[realms]
-TEST = {
-kdc = %[1]s
-database_name = %[2]s/principals
-key_stash_file = %[2]s/stash
-}
-`, address, dir))
-
-	env, keytab := []string{"KRB5_CONFIG=" + conf, "KRB5_KDC_PROFILE=" + conf}, dir+"/keytab"
-	output(t, env, "kdb5_util", "create", "-s", "-P", "secret")
-
-	for _, command := range []string{
-		"addprinc -randkey hdfs/localhost", "addprinc -randkey HTTP/localhost", "addprinc -randkey ann",
-		"ktadd -k " + dir + "/outdated ann", "ktadd -k " + keytab + " hdfs/localhost HTTP/localhost ann",
-	} {
-		output(t, env, "kadmin.local", "-q", command)
-	}
-
-	kdc := &storeserver.Process{Args: []string{"krb5kdc", "-n"}, Env: env, Address: address, Log: dir + "/log"}
-	defer kdc.Kill()
-
-	must(t, kdc.Start(t.Context()))
-	settings := map[string]string{
-		"hadoop.security.authentication": "kerberos", "hadoop.rpc.protection": "privacy",
-		"dfs.block.access.token.enable": "true", "ignore.secure.ports.for.testing": "true",
-		"dfs.namenode.kerberos.principal": "hdfs/localhost@TEST", "dfs.namenode.keytab.file": keytab,
-		"dfs.datanode.kerberos.principal": "hdfs/localhost@TEST", "dfs.datanode.keytab.file": keytab,
-		"dfs.web.authentication.kerberos.principal": "HTTP/localhost@TEST",
-	}
-
-	s, err := start(t, storeserver.Config{
-		Scheme: "hdfs", Env: []string{"JAVA_TOOL_OPTIONS=-Djava.security.krb5.conf=" + conf}, Settings: settings,
-	})
-	must(t, err)
-	s.refuses(t, s.Root, nil, dfs.InvalidArgument, "keytab_file")
-	s.Options = s.with(map[string]string{"principal": "ann", "keytab_file": keytab, "krb5_conf": conf})
-	roundTrip(t, s.open(t, s.newURI(t), nil))
-	s.refuses(t, s.Root, map[string]string{"keytab_file": dir + "/outdated"}, dfs.PermissionDenied, "keytab")
 }

@@ -1,12 +1,14 @@
 package storeserver
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/storage/azblob/container"
@@ -150,7 +152,7 @@ func (s *Server) startHDFS(ctx context.Context) error {
 	args := []string{
 		"java", "-Xmx1g", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", Installed("hadoop/*"),
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", s.path("scripts/MiniCluster.java"), s.path("data"),
-		s.port(0), s.port(2),
+		s.port(0), s.port(2), strconv.Itoa(cmp.Or(s.cfg.DataNodes, 2)),
 	}
 
 	for key, value := range s.cfg.Settings {
@@ -179,7 +181,7 @@ func (s *Server) startHDFS(ctx context.Context) error {
 	}
 
 	s.OutageKind, s.Outage = "failover, DataNode restart", func(ctx context.Context) error {
-		if err := s.Command(ctx, "failover"); err != nil {
+		if err := s.Command(ctx, "failover 0"); err != nil {
 			return err
 		}
 		return s.Command(ctx, "restart-datanode")

@@ -34,6 +34,8 @@ type Config struct {
 	Env    []string // added to the environment of MinIO and HDFS
 	// Settings are Hadoop properties for the servers and clients of HDFS.
 	Settings map[string]string
+	// DataNodes is the number of DataNodes of HDFS. The default is 2.
+	DataNodes int
 	// Keystone makes Swift accept the tokens of a Keystone besides those of TempAuth.
 	Keystone bool
 }
