@@ -293,9 +293,12 @@ func (d *hdfsDirectory) write(name string, content []byte, beforeCommit func()) 
 	}
 	defer w.Abort()
 
-	if _, err := w.Write(content); err != nil {
-		return err
+	for page := range slices.Chunk(content, dfs.PageSizeBytes) {
+		if _, err := w.Write(page); err != nil {
+			return err
+		}
 	}
+
 	beforeCommit()
 	_, err = w.Commit(d.Context(), ufs.CommitOptions{Mode: 0o644})
 	return err
