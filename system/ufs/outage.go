@@ -42,6 +42,7 @@ type breaker struct {
 	away     error      // why the last probe has failed, or nil
 	probing  host.Event // set when the running probe ends; nil if there is none
 	probed   time.Time  // when the last probe ended
+	silent   bool       // the last probe has timed out
 	failure  error      // the last error that quick attempts did not overcome
 	failedAt time.Time
 	waiting  int // the calls in await
@@ -156,6 +157,7 @@ func (b *breaker) endProbe(err error) {
 	defer b.mu.Unlock()
 
 	b.probing, b.probed = nil, b.h.Now()
+	b.silent = err == errNoResponse
 	switch {
 	case err == errNoResponse && b.away == nil && !b.failedLately():
 		return // The link may only be full.
@@ -177,11 +179,12 @@ func CheckAvailable(ctx context.Context, s Store) (failing, silent bool) {
 
 	b.probeIfDue()
 	b.mu.Lock()
-	done, failing := b.probing, b.away != nil || b.failedLately()
+	done, silent := b.probing, b.silent
+	failing = b.away != nil || b.failedLately()
 	b.mu.Unlock()
 
 	if failing || done == nil {
-		return failing, false
+		return failing, silent
 	}
 
 	wait, cancel := b.h.WithTimeout(ctx, b.interval)

@@ -151,3 +151,27 @@ func testBrokenObjectIsNoOutage(t *testing.T) {
 		}
 	}
 }
+
+// hungStore answers no Stat.
+type hungStore struct{ ufs.Store }
+
+func (hungStore) Stat(ctx context.Context, _ string) (ufs.Entry, error) {
+	<-ctx.Done()
+	return ufs.Entry{}, ctx.Err()
+}
+
+// TestHungStoreIsSilent checks that a hung store is reported at any time, also between two probes.
+func TestHungStoreIsSilent(t *testing.T) { testenv.Virtual(t, testHungStoreIsSilent) }
+
+func testHungStoreIsSilent(t *testing.T) {
+	h := host.NewReal()
+	s := ufs.Retry(h, hungStore{mem.New(h)}, ufs.RetryOptions{ProbeInterval: time.Second})
+	defer s.Close()
+
+	for i := range 30 {
+		if failing, silent := ufs.CheckAvailable(t.Context(), s); failing || !silent {
+			t.Fatalf("check %d: failing is %v, and silent is %v", i, failing, silent)
+		}
+		time.Sleep(300 * time.Millisecond)
+	}
+}
