@@ -106,6 +106,10 @@ func (l *Lock) FS() vfs.FS {
 // lost or nothing is at path. It suits a file that is often synced: after a Stat, Linux gives the
 // next write a new timestamp, which made the journal's commits a quarter slower.
 func CheckExists(files vfs.FS, path string) error {
+	if reserved, ok := files.(reserveFS); ok {
+		files = reserved.FS
+	}
+
 	locked, ok := files.(lockedFS)
 	if !ok || locked.lock.identity == nil {
 		return nil
