@@ -77,7 +77,7 @@ type Error struct {
 	Leader string // for NotLeader, the leader's address if known
 	Err    error  // the cause, if any; it is not sent over RPCs
 
-	// RetryAfter, if positive, is how long an overloaded server wants the caller to wait.
+	// RetryAfter, if positive, is how long an overloaded or full server wants the caller to wait.
 	RetryAfter time.Duration
 }
 

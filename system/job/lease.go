@@ -310,7 +310,7 @@ func (t *task) mayHaveConsumed() bool {
 
 // fullReason returns the failure reason of a job that ran out of space.
 func fullReason(kind string, err error) string {
-	if kind == Evacuate {
+	if kind == Evacuate || kind == Load {
 		return dfs.DetailOf(err)
 	}
 	return "the target is full: free some space and run the command again; copied files will be skipped"

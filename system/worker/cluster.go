@@ -190,7 +190,9 @@ func (w *Worker) savePosition() {
 	w.savingPosition.Lock()
 	defer w.savingPosition.Unlock()
 
-	if err := writeRecord(w.lock.FS(), w.c.Dir, positionFile, w.lastPosition.Load()); err != nil {
+	err := writeRecord(w.lock.FS(), w.c.Dir, positionFile, w.lastPosition.Load())
+	if err != nil && !w.positionUnsaved {
 		w.log.Warn("cannot record the masters' position", "directory", w.c.Dir, "error", err)
 	}
+	w.positionUnsaved = err != nil
 }

@@ -80,7 +80,7 @@ func (w *Worker) Problems() (problems []string) {
 	if probed := w.probed.Load(); probed != nil {
 		problems = slices.Concat(problems, *probed)
 	}
-	return slices.Concat(problems, w.data.Gate.Problems(), w.peers.Problems())
+	return slices.Concat(problems, w.store.Problems(), w.data.Gate.Problems(), w.peers.Problems())
 }
 
 // Ready returns nil if the worker can cache data for its cluster, and otherwise the reason. Once it

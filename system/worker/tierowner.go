@@ -205,10 +205,8 @@ func (t *ownedTier) probe() error {
 		}
 	}
 
-	// The probe's file can fit where a page does not.
-	if usage, usageErr := fs.GetDiskUsage(t.Dir()); err == nil && usageErr == nil && usage.TotalBytes > 0 &&
-		usage.AvailBytes < dfs.PageSizeBytes {
-		err = syscall.ENOSPC
+	if errors.Is(err, syscall.ENOSPC) && t.DiskProblem() != "" {
+		return nil // The store reports that, and only for as long as it lasts.
 	}
 	return tier.Convert(err, op, t.Dir())
 }

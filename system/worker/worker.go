@@ -143,15 +143,16 @@ type Worker struct {
 	lock    *disk.Lock // on c.Dir
 	started time.Time
 
-	cluster        atomic.Pointer[dfs.Cluster]        // never nil
-	rejection      atomic.Pointer[error]              // nil unless the leader rejected the last registration
-	filter         atomic.Pointer[proto.ReportFilter] // nil before the first registration
-	draining       atomic.Bool
-	probed         atomic.Pointer[[]string]        // what the last probeHealth found; see Problems
-	lastPosition   atomic.Pointer[historyPosition] // set by the report loop
-	savingPosition sync.Mutex                      // only positionLoop contends for it
-	tiers          []*ownedTier
-	probing        *host.Mutex // held by probeHealth
+	cluster         atomic.Pointer[dfs.Cluster]        // never nil
+	rejection       atomic.Pointer[error]              // nil unless the leader rejected the last registration
+	filter          atomic.Pointer[proto.ReportFilter] // nil before the first registration
+	draining        atomic.Bool
+	probed          atomic.Pointer[[]string]        // what the last probeHealth found; see Problems
+	lastPosition    atomic.Pointer[historyPosition] // set by the report loop
+	savingPosition  sync.Mutex                      // only positionLoop contends for it
+	positionUnsaved bool                            // the last attempt has failed; guarded by savingPosition
+	tiers           []*ownedTier
+	probing         *host.Mutex // held by probeHealth
 
 	store     *blockstore.Store
 	inventory Inventory // store, or a wrapper of it

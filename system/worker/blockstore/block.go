@@ -21,6 +21,7 @@ type file struct {
 	geometry    geometry
 	persisted   bool
 	pinned      bool
+	cacheOnly   bool        // written with MUST_CACHE since the last restart
 	class       chargeClass // under which charged is counted in share
 	staleHeader bool        // the file is in shareSet.staleHeaders
 	packable    bool        // the file is in packedIndex.packable

@@ -12,8 +12,7 @@ import (
 // A budget bounds the write amplification. Each byte that leaves a tier lets compaction copy
 // copiesPerDeadByte bytes, so a tier writes at most 1 + copiesPerDeadByte times what it admits.
 // While the budget does not cover a segment, the evictor evicts more, which adds to the budget and
-// makes the segments sparser. Compaction exceeds the budget only if nothing can be evicted, or if
-// the disk is full.
+// makes the segments sparser. Compaction exceeds the budget only if nothing can be evicted.
 const (
 	copiesPerDeadByte = 1.5
 
@@ -57,8 +56,8 @@ func (m *spaceManager) compactIdle(tierIndex int) (again bool) {
 	return again
 }
 
-// idleCandidate returns the sparsest segment that is not losing files any more, or nil. If the disk
-// has filled up before the tier, it returns any segment with dead records. The caller must hold mu.
+// idleCandidate returns the sparsest segment that is not losing files any more, or nil. The caller
+// must hold mu.
 func (m *spaceManager) idleCandidate(tierIndex int) (best *segment, again bool) {
 	ix := m.index
 	set := &ix.packed.tiers[tierIndex]
@@ -66,9 +65,6 @@ func (m *spaceManager) idleCandidate(tierIndex int) (best *segment, again bool) 
 	now := m.h.Now()
 
 	switch {
-	case set.diskFull && m.mayCompact(sparsest, deadLastResort):
-		set.diskFull = false
-		return sparsest, true
 	case sparsest.deadFraction() < deadWhenIdle:
 		return nil, false
 	case now.Sub(set.idleScanAt).Abs() < evictInterval:

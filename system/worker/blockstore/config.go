@@ -86,6 +86,9 @@ type Ref struct {
 	// Extra makes a block that Fill creates an extra copy, if the file is persisted. It overrides
 	// Prefetched.
 	Extra bool
+	// WriteType tells NewWriter whether the write can do without the cache, and whether other
+	// writes may expect the file to be persisted.
+	WriteType dfs.WriteType
 }
 
 func (r *Ref) geometry() geometry { return geometry{r.BlockSize, r.Length} }

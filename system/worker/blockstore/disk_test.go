@@ -8,6 +8,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
@@ -249,7 +251,7 @@ func TestCannotErase(t *testing.T) {
 }
 
 // TestFullDisk checks that ENOSPC and EDQUOT make fills fail and writes return NoSpace, without
-// failing the tier or losing data.
+// failing the tier or losing pinned data, and that the tier evicts the rest and grows again.
 func TestFullDisk(t *testing.T) { testenv.Virtual(t, testFullDisk) }
 
 func testFullDisk(t *testing.T) {
@@ -257,8 +259,10 @@ func testFullDisk(t *testing.T) {
 		var disk faultyDisk
 		s := open(t, newNode(disk.wrap(vfs.NewMem())), tiers(60))
 		held := ref(1, 2*mib, 2*mib)
+		held.Pinned = true
 		fill(t, s, held, 0, held.Length)
 		used := s.Tiers()[0].UsedBytes
+		fill(t, s, ref(50, mib, mib), 0, mib)
 		disk.set(failing(errno, "", errorfs.OpFileWriteAt, errorfs.OpCreate))
 
 		for inode := dfs.InodeID(2); inode < 20; inode++ {
@@ -266,7 +270,7 @@ func testFullDisk(t *testing.T) {
 				t.Errorf("%d pages stored on a full disk", n)
 			}
 			if _, err := write(t, s, ref(100+inode, mib, mib), false); !dfs.IsKind(err, dfs.NoSpace) ||
-				!strings.Contains(err.Error(), "lower the capacity") {
+				!strings.Contains(err.Error(), "free space on") {
 				t.Fatalf("a write to a full disk: %v", err)
 			}
 		}
@@ -276,6 +280,7 @@ func testFullDisk(t *testing.T) {
 		}
 
 		disk.set(nil)
+		time.Sleep(tier.CeilingLifetime + 2*time.Second)
 		if n := fill(t, s, ref(2, mib, mib), 0, mib); n != 1 {
 			t.Error("a fill failed after the disk had space again")
 		}
@@ -443,6 +448,7 @@ func testSurvivesEveryFailure(t *testing.T) {
 				}
 			}
 
+			synctest.Wait() // ENOSPC makes the evictor move blocks.
 			check(s, "afterwards")
 			for inode := dfs.InodeID(1); inode <= 12; inode++ {
 				s.Free(inode, 0)

@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -32,6 +31,8 @@ type diskIO struct {
 	tiers  []*tier.Tier
 	ctx    context.Context // canceled when the store closes
 	index  *memIndex
+
+	wakeEvictor *host.Queue[struct{}]
 
 	// The following fields are guarded by index.mu.
 	open   []*filePair // pairs with open files
@@ -294,8 +295,7 @@ func (d *diskIO) writeHeader(ctx context.Context, b *filePair, persisted bool) e
 
 // diskError converts an I/O error on one file to a dfs.Error and updates the tier's health. EROFS
 // makes the tier read-only. A lost lock fails it, and so do errors in too many files (see
-// tier.Tier.RecordFileError). A full disk or a lack of descriptors does not affect the tier. The
-// caller must not hold mu.
+// tier.Tier.RecordFileError). A full disk makes it evict. The caller must not hold mu.
 func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 	converted := tier.Convert(err, op, path)
 	switch dfs.KindOf(converted) {
@@ -306,9 +306,10 @@ func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 				"tier", t.Name(), "directory", t.Dir(), "error", converted)
 		}
 	case dfs.NoSpace:
-		d.index.mu.Lock()
-		d.index.packed.tiers[tierIndex].diskFull = errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
-		d.index.mu.Unlock()
+		if disk.IsFull(err) {
+			d.tiers[tierIndex].MarkFull()
+			d.wakeEvictor.TrySend(struct{}{})
+		}
 	case dfs.Unavailable:
 		pair := strings.TrimSuffix(path, filepath.Ext(path))
 		if t := d.tiers[tierIndex]; errors.Is(err, disk.ErrLockLost) || t.RecordFileError(d.h.Now(), pair) {

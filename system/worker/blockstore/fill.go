@@ -136,7 +136,7 @@ func (s *Store) reserveFill(
 	wait := s.fillWait(ref)
 
 	// Other fills may take the space that the evictor has freed, so one wait is not enough.
-	for deadline := s.h.Now().Add(wait); ; {
+	for start := s.h.Now(); ; {
 		s.index.mu.Lock()
 		f := s.index.acquireFile(ref, true)
 		if f == nil {
@@ -177,11 +177,41 @@ func (s *Store) reserveFill(
 			return blockHandle{f, b}, true
 		}
 
-		left := min(deadline.Sub(s.h.Now()), wait)
-		if left <= 0 || !s.space.waitForSpace(ctx, tierIndex, bytes, left) {
+		// The first wait is short if the block can move to a slower tier instead.
+		waitUntil := func(limit time.Duration) bool {
+			left := limit - s.h.Now().Sub(start).Abs()
+			return left > 0 && s.space.waitForSpace(ctx, tierIndex, bytes, left)
+		}
+		maySpill := b != nil && tierIndex < len(s.tiers)-1
+		if maySpill && (waitUntil(min(wait, s.config.FillWait)) || s.spillFill(ctx, blockHandle{f, b}, bytes)) {
+			continue
+		}
+
+		if !waitUntil(wait) {
 			return x, false
 		}
 	}
+}
+
+// spillFill moves a partly cached block to a slower tier that has space for bytes more, and reports
+// whether it did. Otherwise a block could never be completed on a tier that pins have filled.
+func (s *Store) spillFill(ctx context.Context, x blockHandle, bytes int64) bool {
+	f, b := x.file, x.block
+	s.index.mu.Lock()
+	from, used := b.tier, b.used
+	s.index.mu.Unlock()
+
+	target := s.space.spillTarget(ctx, from, used+bytes)
+	s.index.mu.Lock()
+	if target < 0 || b.dead || b.tier != from || !x.movable() {
+		s.index.mu.Unlock()
+		return false
+	}
+
+	f.markBusy(b.index, &busyMarker{done: s.h.NewEvent()})
+	f.share.policies[from].Remove(b.id(f))
+	s.index.mu.Unlock()
+	return s.space.move(x, target)
 }
 
 // WriteBack flushes a range within one block to disk and drops the range from the kernel's page

@@ -114,7 +114,6 @@ type segmentSet struct {
 	rescan      bool
 	pending     pendingIO
 	unflushed   atomic.Bool // pending may have work; read without mu
-	diskFull    bool        // a write has found the disk full since the last compaction
 	idleScanAt  time.Time   // when compactIdle last found nothing
 }
 

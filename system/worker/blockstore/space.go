@@ -2,6 +2,7 @@ package blockstore
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -22,7 +23,8 @@ type spaceManager struct {
 	wakeEvictor *host.Queue[struct{}]
 
 	// The following fields are guarded by index.mu.
-	bytesWanted          []int64 // bytes that writers are waiting for, by tier
+	bytesWanted          []int64    // bytes that writers are waiting for, by tier
+	nextPass             host.Event // set after the evictor's next pass; nil unless awaited
 	demoteLimiter        moveLimiter
 	promoteLimiter       moveLimiter
 	passthroughRefreshed time.Time // by evictIdle
@@ -49,11 +51,41 @@ func (m *spaceManager) firstTier(first, last int, try func(tierIndex int) bool) 
 			m.wakeIfOverHigh(i)
 			return i, true
 		}
-		if m.tiers[i].Accepting() == nil && m.tiers[waitFor].Accepting() != nil {
+		if m.worthWaitingFor(i) && !m.worthWaitingFor(waitFor) {
 			waitFor = i
 		}
 	}
 	return waitFor, false
+}
+
+// worthWaitingFor reports whether a tier accepts data, and its disk has left it room for a page.
+func (m *spaceManager) worthWaitingFor(tierIndex int) bool {
+	t := m.tiers[tierIndex]
+	return t.Accepting() == nil && t.Usable() >= pageUsage(dfs.PageSizeBytes)
+}
+
+// spillTarget returns the next slower tier that can take bytes, or -1. If none can, it gives the
+// evictor FillWait to free them on each, because a block may need more than the watermarks leave.
+func (m *spaceManager) spillTarget(ctx context.Context, from int, bytes int64) int {
+	fits := func(t *tier.Tier) bool { return t.Accepting() == nil && t.Used()+bytes <= t.Usable() }
+	if i := slices.IndexFunc(m.tiers[from+1:], fits); i >= 0 {
+		return from + 1 + i
+	}
+
+	for to := from + 1; to < len(m.tiers); to++ {
+		deadline := m.h.Now().Add(m.config.FillWait)
+		for !fits(m.tiers[to]) {
+			left := min(deadline.Sub(m.h.Now()), m.config.FillWait)
+			if left <= 0 || !m.waitForSpace(ctx, to, bytes, left) {
+				break
+			}
+		}
+
+		if fits(m.tiers[to]) {
+			return to
+		}
+	}
+	return -1
 }
 
 func (m *spaceManager) wakeIfOverHigh(tierIndex int) {
@@ -98,10 +130,36 @@ func (m *spaceManager) waitForSpace(ctx context.Context, tierIndex int, bytes in
 	return err == nil
 }
 
+// awaitEviction wakes the evictor, and waits up to evictInterval until it has done what it can.
+func (m *spaceManager) awaitEviction(ctx context.Context) {
+	m.index.mu.Lock()
+	if m.nextPass == nil {
+		m.nextPass = m.h.NewEvent()
+	}
+	done := m.nextPass
+	m.index.mu.Unlock()
+
+	m.wakeEvictor.TrySend(struct{}{})
+	ctx, cancel := m.h.WithTimeout(ctx, evictInterval)
+	defer cancel()
+	_ = done.Wait(ctx) // The caller finds out whether there is space.
+}
+
+// followDisks adapts the tiers' capacities to their disks, and reports whether to repeat that soon.
+func (m *spaceManager) followDisks() (again bool) {
+	for _, t := range m.tiers {
+		if t.FollowDisk() {
+			again = true
+		}
+	}
+	return again
+}
+
 var probeEvicted = host.NewProbe("a block is evicted")
 
 // The evictor polls every evictInterval while a tier is above its low watermark, because blocks
-// become evictable when readers release them. Otherwise it polls rarely and relies on being woken.
+// become evictable when readers release them, and while it follows a disk's free space. Otherwise
+// it polls rarely and relies on being woken.
 const (
 	evictInterval     = time.Second
 	idleEvictInterval = 30 * time.Second
@@ -117,11 +175,17 @@ func (m *spaceManager) evictLoop() {
 		_, _ = m.wakeEvictor.Recv(ctx)
 		cancel()
 
+		m.index.mu.Lock()
+		pass := m.nextPass
+		m.nextPass = nil
+		m.index.mu.Unlock()
+
+		following := m.followDisks()
 		m.reassignFiles()
 		m.rewriteStaleHeaders()
 		m.packQueued()
 		pause = idleEvictInterval
-		if !m.trimShares() {
+		if !m.trimShares() || following {
 			pause = evictInterval
 		}
 
@@ -131,6 +195,10 @@ func (m *spaceManager) evictLoop() {
 				pause = evictInterval
 			}
 		}
+
+		if pass != nil {
+			pass.Set()
+		}
 	}
 }
 
@@ -139,12 +207,12 @@ func (m *spaceManager) evictLoop() {
 // evicts what a plan or a prefetch still needs only if no segment is worth compacting.
 func (m *spaceManager) evictTier(tierIndex int) {
 	t := m.tiers[tierIndex]
-	low, high := t.Watermarks()
 	begun := t.OverHigh()
 	refreshed := false
 	servedAt := m.h.Now() // when no writer lacked space
 
 	for m.ctx.Err() == nil && t.Accepting() == nil {
+		low, high := t.Watermarks()
 		m.index.mu.Lock()
 		needed := t.Usable() - m.bytesWanted[tierIndex]
 		limit := min(high, needed)
@@ -390,15 +458,19 @@ func (b *block) addHotness(now time.Time, bytes int64) (hot bool) {
 	return hotness >= hotThreshold
 }
 
+// movable reports whether a cached block is persisted and not in use. The caller must hold mu.
+func (x blockHandle) movable() bool {
+	f, b := x.file, x.block
+	return b.refs == 0 && f.pairs[b.tier].passthroughGrants == 0 && f.persisted && f.busy[b.index] == nil
+}
+
 // mayPromote reports whether a block returned by slowTierBlock can be moved now within the rate
 // limit. The caller must hold mu.
 func (m *spaceManager) mayPromote(x blockHandle) bool {
-	f, b := x.file, x.block
-	if b == nil || b.refs > 0 || f.pairs[b.tier].passthroughGrants > 0 || !f.persisted || f.busy[b.index] != nil ||
-		m.tiers[0].Writable() != nil {
+	if x.block == nil || !x.movable() || m.tiers[0].Writable() != nil {
 		return false
 	}
-	return m.promoteLimiter.allows(m.h.Now(), m.config.PromoteBytesPerSecond, b.dataBytes())
+	return m.promoteLimiter.allows(m.h.Now(), m.config.PromoteBytesPerSecond, x.block.dataBytes())
 }
 
 // promote implements Store.Promote. Attempts that find no space also count against the rate limit,

@@ -140,7 +140,8 @@ func testBackPressure(t *testing.T, h host.Host) {
 
 	start := h.Now()
 	_, err := write(t, s, ref(4, 2*mib, 2*mib), false)
-	if took := h.Now().Sub(start); !dfs.IsKind(err, dfs.ResourceExhausted) || took < 150*time.Millisecond {
+	if took := h.Now().Sub(start); !dfs.IsKind(err, dfs.NoSpace) || dfs.RetryAfter(err) == 0 ||
+		took < 150*time.Millisecond {
 		t.Errorf("a full store, after %v: %v", took, err)
 	}
 
@@ -242,7 +243,7 @@ func testRealDisk(t *testing.T) {
 	for inode := dfs.InodeID(1); inode <= 30; inode++ {
 		r := ref(inode, 5*mib/2, mib)
 		if _, err := write(t, s, r, inode%10 == 0); err != nil &&
-			!errors.Is(err, &dfs.Error{Kind: dfs.ResourceExhausted}) {
+			!errors.Is(err, &dfs.Error{Kind: dfs.NoSpace}) {
 			t.Fatal(err)
 		}
 		must(t, s.SetPersisted(t.Context(), inode, 1))

@@ -58,9 +58,11 @@
 //
 // # Limits
 //
-// When a tier is full, a fill waits FillWait and is then skipped. A write spills to a slower tier,
-// or fails with ResourceExhausted after WriteWait. The index needs about 64 bytes per page and 350
-// per block, and 120 for a packed file. See Config for the other limits.
+// When a tier is full, a fill or a write waits FillWait for the evictor, and then spills to a
+// slower tier. If there is none with space, a fill is skipped, and a write fails with NoSpace after
+// at most WriteWait. A tier is also full if its disk is (see tier.Tier.FollowDisk). The index needs
+// about 64 bytes per page and 350 per block, and 120 for a packed file. See Config for the other
+// limits.
 //
 // # Locking
 //
@@ -135,12 +137,14 @@ func newStore(h host.Host, c Config) *Store {
 	}
 
 	s.index.changes.reset()
+	wakeEvictor := host.NewQueue[struct{}](h, 1)
 	s.disk = &diskIO{
 		h: h, config: &s.config, log: s.log, tiers: s.tiers, ctx: s.ctx, index: s.index, dirs: make([]dirSet, n),
+		wakeEvictor: wakeEvictor,
 	}
 	s.space = &spaceManager{
 		h: h, config: &s.config, tiers: s.tiers, ctx: s.ctx, counters: &s.Counters, index: s.index, disk: s.disk,
-		wakeEvictor: host.NewQueue[struct{}](h, 1), bytesWanted: make([]int64, n),
+		wakeEvictor: wakeEvictor, bytesWanted: make([]int64, n),
 	}
 	return s
 }
@@ -199,6 +203,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 	}
 
 	s.startLoading()
+	s.space.followDisks()
 	_ = s.group.Go(s.ctx, "evictor", func() error { s.space.evictLoop(); return nil })
 	if c.ScrubBytesPerSecond > 0 {
 		_ = s.group.Go(s.ctx, "scrub", func() error { s.scrubLoop(); return nil })
@@ -279,6 +284,12 @@ func (s *Store) Tiers() []*proto.TierInfo {
 // UnevictableBytes returns, for each tier, the space that pinned and unpersisted files use. It
 // visits every file that is not packed, and releases the index lock between batches.
 func (s *Store) UnevictableBytes() []int64 {
+	return s.bytesOfFiles(func(f *file) bool { return f.pinned || !f.persisted })
+}
+
+// bytesOfFiles returns, for each tier, the space of the pinned packed files, and of the other files
+// that match. It calls match under mu.
+func (s *Store) bytesOfFiles(match func(*file) bool) []int64 {
 	const batchSize = 1024 // files and blocks
 	bytes := make([]int64, len(s.tiers))
 
@@ -300,7 +311,7 @@ func (s *Store) UnevictableBytes() []int64 {
 			}
 
 			visited++
-			if f.pinned || !f.persisted {
+			if match(f) {
 				for _, index := range f.indexes() {
 					if b := f.blocks.get(index); !b.extra {
 						bytes[b.tier] += b.used

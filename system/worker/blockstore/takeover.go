@@ -83,7 +83,7 @@ func (w *Writer) TakeOver(ctx context.Context, path string, sums *Checksums) err
 	}
 
 	if len(w.blocks) == 0 {
-		return w.noSpaceError(ctx, tierIndex)
+		return w.noSpaceError(ctx, tierIndex, true)
 	}
 	if err := w.moveIn(ctx, path, tierIndex); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // Writer stores a client's write of one file version. Offsets must ascend but may have gaps for
@@ -40,6 +41,8 @@ func (s *Store) NewWriter(ref Ref) (*Writer, error) {
 			"block size %d differs from that of the cached version: "+
 				"use the block size assigned by the master", ref.BlockSize)
 	}
+
+	f.cacheOnly = ref.WriteType == dfs.WriteMustCache
 	return &Writer{s: s, ref: ref, file: f}, nil
 }
 
@@ -109,8 +112,21 @@ func (w *Writer) flush(ctx context.Context, index uint32, page int, data []byte)
 		s.index.refund(w.file, bytes)
 		return err
 	}
-	return w.writePage(ctx, b, page, data)
+
+	// If another program has filled the disk, the tier has now shrunk to what it holds.
+	err = w.writePage(ctx, b, page, data)
+	for attempt := 1; disk.IsFull(err) && attempt < fullDiskAttempts; attempt++ {
+		s.space.awaitEviction(ctx)
+		if t := s.tiers[b.tier]; t.Used() > t.Usable() && !w.spill(ctx, b, 0) {
+			break
+		}
+		err = w.writePage(ctx, b, page, data)
+	}
+	return err
 }
+
+// fullDiskAttempts limits how often a page is written to a disk that another program keeps filling.
+const fullDiskAttempts = 4
 
 // writePage writes a page of b, whose space is reserved.
 func (w *Writer) writePage(ctx context.Context, b *block, page int, data []byte) error {
@@ -185,7 +201,7 @@ func (w *Writer) Abort() {
 }
 
 // admit charges a page to the file's share. If the share has no room, it waits up to WriteWait for
-// other files to be persisted, and then returns ResourceExhausted.
+// other files to be persisted, and then returns NoSpace.
 func (w *Writer) admit(ctx context.Context, index uint32, bytes int64) error {
 	s, f := w.s, w.file
 	for waited := time.Duration(0); !s.space.admit(f, index, bytes); waited += s.config.FillWait {
@@ -194,7 +210,7 @@ func (w *Writer) admit(ctx context.Context, index uint32, bytes int64) error {
 		s.index.mu.Unlock()
 
 		if hopeless || waited >= s.config.WriteWait {
-			return dfs.Errorf(dfs.ResourceExhausted, "write", w.ref.describe(),
+			return w.noSpace(hopeless,
 				"its cache share has no room for more unpersisted data: see 'forebay fs share ls', and persist or "+
 					"unpin files, or have the shares changed")
 		}
@@ -207,8 +223,8 @@ func (w *Writer) admit(ctx context.Context, index uint32, bytes int64) error {
 
 // stagePage reserves bytes for a page of the given block, starting the block if needed. If the tier
 // of a partly written block is full, the block is moved to a slower tier. The first wait for space
-// is short, so that this move happens early. After waiting WriteWait in total, stagePage returns
-// ResourceExhausted.
+// is short, so that this move happens early. stagePage returns NoSpace after waiting
+// WriteWait in total, or earlier if waiting cannot help.
 func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*block, error) {
 	var b *block
 	if n := len(w.blocks); n > 0 && w.blocks[n-1].index == index {
@@ -217,26 +233,86 @@ func (w *Writer) stagePage(ctx context.Context, index uint32, bytes int64) (*blo
 		return nil, err
 	}
 
-	deadline := w.s.h.Now().Add(w.s.config.WriteWait)
-	for wait := min(w.s.config.FillWait, w.s.config.WriteWait); ; wait = deadline.Sub(w.s.h.Now()) {
+	s := w.s
+	start := s.h.Now()
+	checked := false
+	for freed := true; ; {
 		grown, tierIndex := w.reserve(b, index, bytes)
 		if grown != nil {
 			return grown, nil
 		}
-		if wait > 0 && ctx.Err() == nil && w.s.space.waitForSpace(ctx, tierIndex, bytes, wait) {
+
+		began := s.h.Now()
+		waited := began.Sub(start).Abs()
+		wait := min(s.config.FillWait, s.config.WriteWait-waited)
+		if freed && waited < s.config.FillWait && wait > 0 {
+			freed = s.space.waitForSpace(ctx, tierIndex, bytes, wait)
 			continue
 		}
+
 		if b != nil && w.spill(ctx, b, bytes) {
 			return b, nil
 		}
 
-		if left := deadline.Sub(w.s.h.Now()); left <= 0 || ctx.Err() != nil || w.s.tiers[tierIndex].Accepting() != nil {
+		hopeless := w.isDispensable(tierIndex) || w.exceedsStore()
+		if !hopeless && !checked && waited >= min(commandDelay, s.config.WriteWait) {
+			checked = true
+			hopeless = w.isBlockedForGood(bytes)
+		}
+
+		if hopeless || wait <= 0 || ctx.Err() != nil || s.tiers[tierIndex].Accepting() != nil {
 			if b == nil {
-				w.s.index.clearBusy(w.file, index)
+				s.index.clearBusy(w.file, index)
 			}
-			return nil, w.noSpaceError(ctx, tierIndex)
+			return nil, w.noSpaceError(ctx, tierIndex, hopeless)
+		}
+
+		// Each wait is short, because a disk can get space without an eviction. waitForSpace does
+		// not wait at all for a tier that is too small now.
+		if !s.space.waitForSpace(ctx, tierIndex, bytes, wait) {
+			_ = s.h.Sleep(ctx, max(wait-s.h.Now().Sub(began).Abs(), 0)) // The next round examines ctx.
 		}
 	}
+}
+
+// isDispensable reports whether the write can do without the cache, and would wait for a user.
+func (w *Writer) isDispensable(tierIndex int) bool {
+	if w.ref.WriteType != dfs.WriteCacheThrough {
+		return false
+	}
+	_, full := w.s.fullOfPins()
+	return full || w.s.tiers[tierIndex].DiskProblem() != ""
+}
+
+// exceedsStore reports whether the file alone is larger than all tiers together.
+func (w *Writer) exceedsStore() bool {
+	s := w.s
+	s.space.followDisks()
+
+	s.index.mu.Lock()
+	defer s.index.mu.Unlock()
+
+	var usable int64
+	for _, t := range s.tiers {
+		usable += t.LastingUsable()
+	}
+	return w.file.charged > usable
+}
+
+// isBlockedForGood reports whether no tier would have bytes more for this write, even after all
+// pending files were persisted and all other writes had ended.
+func (w *Writer) isBlockedForGood(bytes int64) bool {
+	held := w.s.bytesOfFiles(func(f *file) bool { return f.pinned || f == w.file || (f.cacheOnly && !f.persisted) })
+	for _, b := range w.blocks {
+		held[b.tier] += b.used
+	}
+
+	for i, t := range w.s.tiers {
+		if t.Accepting() == nil && held[i]+bytes <= t.LastingUsable() {
+			return false
+		}
+	}
+	return true
 }
 
 // reserve reserves bytes for b, or for a new block at index if b is nil. On failure it returns nil
@@ -264,47 +340,59 @@ func (w *Writer) reserve(b *block, index uint32, bytes int64) (grown *block, tie
 // writers could fill the fastest tier with partial blocks and deadlock while other tiers are empty.
 func (w *Writer) spill(ctx context.Context, b *block, bytes int64) bool {
 	s, from := w.s, b.tier
-	for to := from + 1; to < len(s.tiers); to++ {
-		if !s.tiers[to].Reserve(b.used + bytes) {
-			continue
-		}
-
-		s.index.mu.Lock()
-		s.index.pairFor(w.file, to).refs++
-		s.index.mu.Unlock()
-
-		// The variable left describes the copy of the block that is freed below. That is the old
-		// copy if the move succeeds, and the new copy if it fails.
-		left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd}
-		if s.disk.copyBlock(ctx, blockHandle{w.file, b}, to, false) != nil {
-			left.used += bytes
-			s.disk.freeBlockSpace(w.file, left, to)
-			continue
-		}
-
-		s.index.mu.Lock()
-		b.tier = to
-		b.used += bytes
-		s.index.mu.Unlock()
-
-		s.disk.freeBlockSpace(w.file, left, from)
-		return true
+	to := s.space.spillTarget(ctx, from, b.used+bytes)
+	if to < 0 || !s.tiers[to].Reserve(b.used+bytes) {
+		return false
 	}
-	return false
+
+	s.index.mu.Lock()
+	s.index.pairFor(w.file, to).refs++
+	s.index.mu.Unlock()
+
+	// The variable left describes the copy of the block that is freed below. That is the old copy
+	// if the move succeeds, and the new copy if it fails.
+	left := &block{index: b.index, used: b.used, writtenEnd: b.writtenEnd}
+	if s.disk.copyBlock(ctx, blockHandle{w.file, b}, to, false) != nil {
+		left.used += bytes
+		s.disk.freeBlockSpace(w.file, left, to)
+		return false
+	}
+
+	s.index.mu.Lock()
+	b.tier = to
+	b.used += bytes
+	s.index.mu.Unlock()
+
+	s.disk.freeBlockSpace(w.file, left, from)
+	return true
 }
 
-// noSpaceError returns the error for a failed reservation. Clients retry on another worker after
-// ResourceExhausted and Unavailable.
-func (w *Writer) noSpaceError(ctx context.Context, tierIndex int) error {
+// noSpaceError returns the error for a failed reservation. Clients try another worker after NoSpace
+// and Unavailable.
+func (w *Writer) noSpaceError(ctx context.Context, tierIndex int, hopeless bool) error {
+	t := w.s.tiers[tierIndex]
 	if err := ctx.Err(); err != nil {
 		return dfs.Wrap(err, "write", w.ref.describe())
 	}
-	if err := w.s.tiers[tierIndex].Accepting(); err != nil {
+	if err := t.Accepting(); err != nil {
 		return dfs.Errorf(dfs.Unavailable, "write", w.ref.describe(), "no tier of this worker is writable: %v", err)
 	}
-	return dfs.Errorf(dfs.ResourceExhausted, "write", w.ref.describe(),
-		"tier %s is full of data that is pinned, in use or not yet "+
-			"persisted: wait for persists, unpin or free some, or add workers", w.s.tiers[tierIndex].Name())
+
+	if problem := t.DiskProblem(); problem != "" {
+		return w.noSpace(hopeless, "tier "+t.Name()+" is full, because "+problem)
+	}
+	return w.noSpace(hopeless, "tier "+t.Name()+" is full of this file and of data that is pinned, in use or not "+
+		"yet persisted: write it through to an under store, persist, unpin or remove other files, or add workers")
+}
+
+// noSpace returns a NoSpace error. Unless the write is hopeless, the error has a RetryAfter, which
+// makes clients try again until their deadline.
+func (w *Writer) noSpace(hopeless bool, detail string) error {
+	err := dfs.Errorf(dfs.NoSpace, "write", w.ref.describe(), "%s", detail)
+	if !hopeless {
+		err.RetryAfter = w.s.config.FillWait
+	}
+	return err
 }
 
 // busyWriteTimeout is how long a write waits for an earlier write of the same block, whose client

@@ -1,6 +1,6 @@
 // Package tier represents one storage medium of a worker: a directory with a capacity. It tracks
-// reserved space and the health of the disk; package blockstore manages the contents. A MEM tier is
-// a directory on tmpfs.
+// reserved space, and the free space and health of the disk; package blockstore manages the
+// contents. A MEM tier is a directory on tmpfs.
 package tier
 
 import (
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -28,13 +29,6 @@ const (
 	DefaultLow  = 0.85
 )
 
-// A tier keeps 1/spareShare of its capacity, up to maxSpareBytes, from ordinary reservations. That
-// space holds its directories, and the copies that compaction makes before it can free anything.
-const (
-	spareShare    = 50
-	maxSpareBytes = 128 << 20
-)
-
 // Config describes a tier. Tiers must not share a directory.
 type Config struct {
 	Name          string // MEM, SSD or HDD
@@ -48,14 +42,15 @@ type Config struct {
 
 // Tier tracks the space and health of one storage directory. It is safe for concurrent use.
 type Tier struct {
-	config    Config
-	fs        vfs.FS
-	usable    int64
-	high, low int64 // watermarks in bytes
-	watchdog  *disk.Watchdog
+	h        host.Host
+	config   Config
+	fs       vfs.FS
+	limits   atomic.Pointer[limits] // replaced under mu
+	watchdog *disk.Watchdog
 
 	mu       sync.Mutex
 	used     int64
+	disk     diskLimit
 	failed   error
 	readOnly error                // why the tier is read-only, or nil
 	bad      map[string]time.Time // time of each file's last error; at most MaxBadFiles entries
@@ -102,13 +97,12 @@ func Open(h host.Host, c Config) (*Tier, error) {
 		_ = parent.Close()
 	}
 
-	usable := c.CapacityBytes - min(c.CapacityBytes/spareShare, maxSpareBytes)
-	return &Tier{
-		config: c, fs: disk.Of(h), usable: usable,
-		high:     min(int64(c.High*float64(c.CapacityBytes)), usable),
-		low:      min(int64(c.Low*float64(c.CapacityBytes)), usable),
+	t := &Tier{
+		h: h, config: c, fs: disk.Of(h),
 		watchdog: disk.NewWatchdog(h, cmp.Or(c.StallTimeout, disk.DefaultStallTimeout)),
-	}, nil
+	}
+	t.limits.Store(c.limitsFor(c.CapacityBytes))
+	return t, nil
 }
 
 // Name returns MEM, SSD or HDD.
@@ -116,15 +110,6 @@ func (t *Tier) Name() string { return t.config.Name }
 
 // Dir returns the tier's directory.
 func (t *Tier) Dir() string { return t.config.Dir }
-
-// Capacity returns the capacity in bytes.
-func (t *Tier) Capacity() int64 { return t.config.CapacityBytes }
-
-// Usable returns the bytes that Reserve can grant: the capacity without the spare space.
-func (t *Tier) Usable() int64 { return t.usable }
-
-// Watermarks returns the low and the high watermark in bytes.
-func (t *Tier) Watermarks() (low, high int64) { return t.low, t.high }
 
 // FS returns the file system of the directory.
 func (t *Tier) FS() vfs.FS { return t.fs }
@@ -159,10 +144,10 @@ func (t *Tier) Accepting() error { return cmp.Or(t.Writable(), t.Stalled()) }
 
 // Reserve reserves bytes and reports whether it succeeded. It fails without blocking if the tier is
 // full or not accepting data.
-func (t *Tier) Reserve(bytes int64) bool { return t.reserve(bytes, t.usable) }
+func (t *Tier) Reserve(bytes int64) bool { return t.reserve(bytes, t.Usable()) }
 
 // ReserveSpare is like Reserve, but may use the spare space.
-func (t *Tier) ReserveSpare(bytes int64) bool { return t.reserve(bytes, t.config.CapacityBytes) }
+func (t *Tier) ReserveSpare(bytes int64) bool { return t.reserve(bytes, t.Capacity()) }
 
 func (t *Tier) reserve(bytes, limit int64) bool {
 	t.mu.Lock()
@@ -201,18 +186,22 @@ func (t *Tier) Used() int64 {
 }
 
 // OverHigh reports whether usage exceeds the high watermark.
-func (t *Tier) OverHigh() bool { return t.Used() > t.high }
+func (t *Tier) OverHigh() bool { return t.Used() > t.limits.Load().high }
 
 // BelowHigh reports whether the tier accepts data and can take bytes more without exceeding its
 // high watermark.
-func (t *Tier) BelowHigh(bytes int64) bool { return t.Accepting() == nil && t.Used()+bytes <= t.high }
+func (t *Tier) BelowHigh(bytes int64) bool {
+	return t.Accepting() == nil && t.Used()+bytes <= t.limits.Load().high
+}
 
 // BelowLow reports whether the tier accepts data and can take bytes more without exceeding its low
 // watermark.
-func (t *Tier) BelowLow(bytes int64) bool { return t.Accepting() == nil && t.Used()+bytes <= t.low }
+func (t *Tier) BelowLow(bytes int64) bool {
+	return t.Accepting() == nil && t.Used()+bytes <= t.limits.Load().low
+}
 
 // OverLow reports whether usage exceeds the low watermark.
-func (t *Tier) OverLow() bool { return t.Used() > t.low }
+func (t *Tier) OverLow() bool { return t.Used() > t.limits.Load().low }
 
 // Fail marks the tier as failed until restart. It returns true only for the first call, whose
 // caller must drop the tier's blocks.
@@ -285,7 +274,8 @@ func (t *Tier) Failed() error {
 	return t.failed
 }
 
-// Info returns the tier's status for heartbeats.
+// Info returns the tier's status for heartbeats. It has the configured capacity, which is the
+// worker's weight in the placement: blocks must not change their roots with a disk's free space.
 func (t *Tier) Info() *proto.TierInfo {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -315,8 +305,7 @@ func Convert(err error, op, path string) error {
 		return &dfs.Error{Kind: dfs.PermissionDenied, Op: op, Path: path, Err: err, Detail: err.Error()}
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
-			Detail: "the disk filled up before the tier reached its capacity: lower the capacity or free space " +
-				"on the disk"}
+			Detail: "the disk is full: free space on it"}
 	case errors.Is(err, syscall.EFBIG):
 		// A client can cause EFBIG by writing at a huge offset, so it must not count as a disk
 		// fault.

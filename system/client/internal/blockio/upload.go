@@ -93,6 +93,9 @@ type upload struct {
 	search   *session.Retrier // times the search for another worker; nil before the first failure
 	searches int              // the number of searches started
 	steady   time.Time        // when the buffered chunks had been resent on the current stream
+	// expectsSpace is set if, since the last wait, a full worker has said that it may soon have
+	// space.
+	expectsSpace bool
 }
 
 // send sends a chunk without waiting for an acknowledgment. After an error, only close may be
@@ -314,10 +317,11 @@ func (u *upload) awaitWorkers(failure error) error {
 		if err := u.beginSearch(failure); err != nil {
 			return err
 		}
-	case !session.Retryable(failure):
+	case !session.Retryable(failure) && !u.expectsSpace:
 		return failure
 	}
 
+	u.expectsSpace = false
 	if ended := u.search.Wait(u.ctx, failure); ended != nil {
 		if u.ctx.Err() == nil && u.c.Context.Err() == nil {
 			return u.searchFailed(failure)
@@ -332,6 +336,9 @@ func (u *upload) awaitWorkers(failure error) error {
 func (u *upload) failed(failure error) error {
 	u.disconnect()
 	u.picker.fail(u.worker)
+	if dfs.IsKind(failure, dfs.NoSpace) && dfs.RetryAfter(failure) > 0 {
+		u.expectsSpace = true
+	}
 	if ended := u.ctx.Err(); ended != nil {
 		return dfs.Wrap(ended, "write", string(u.path))
 	}

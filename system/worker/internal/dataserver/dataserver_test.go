@@ -195,7 +195,7 @@ func testFullCache(t *testing.T) {
 
 	_, err := c.upload(&proto.WriteHeader{File: file(2, 0), WriteType: proto.WriteType(dfs.WriteMustCache)},
 		random(2*mib), mib, true, nil)
-	if !dfs.IsKind(err, dfs.ResourceExhausted) || !strings.Contains(err.Error(), "dir/2") {
+	if !dfs.IsKind(err, dfs.NoSpace) || !strings.Contains(err.Error(), "dir/2") {
 		t.Errorf("a full cache: %v", err)
 	}
 

@@ -1,6 +1,7 @@
 package dataserver
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -63,8 +64,12 @@ func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason pr
 
 	copied := s.copyFromHolders(ctx, r)
 	fetched, err := s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
-	if err == nil && reason == proto.PrefetchReason_PREFETCH_LOAD && s.c.Loaded != nil {
+	switch {
+	case reason != proto.PrefetchReason_PREFETCH_LOAD:
+	case err == nil && s.c.Loaded != nil:
 		s.c.Loaded(ref.BlockAt(r.Offset))
+	case dfs.IsKind(err, dfs.ResourceExhausted): // A job would retry that, even if it is hopeless.
+		err = cmp.Or(dfs.Wrap(s.c.Store.CheckRoom(ctx), "cache", ref.Name), err)
 	}
 	return copied + fetched, err
 }

@@ -136,7 +136,9 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*incomin
 	ref := blockstore.Ref{
 		File: u.file, BlockSize: file.BlockSize,
 		Pinned: file.Pinned, Mount: dfs.MountID(file.MountId), Name: file.UfsPath,
+		WriteType: dfs.WriteType(header.WriteType),
 	}
+
 	var err error
 	u.cache, err = s.c.Store.NewWriter(ref)
 	if err != nil {
@@ -250,8 +252,10 @@ func (u *incomingWrite) cacheIsOptional() bool { return u.ufs != nil }
 
 // dropCache aborts the cache write and continues with the under store only.
 func (u *incomingWrite) dropCache(err error) {
-	u.s.c.Logger.Warn("cannot cache a write-through; continuing with the under store only", "file",
-		u.name, "error", err)
+	if !dfs.IsKind(err, dfs.NoSpace) { // That would repeat for each file, and doctor reports its causes.
+		u.s.c.Logger.Warn("cannot cache a write-through; continuing with the under store only", "file",
+			u.name, "error", err)
+	}
 	u.cache.Abort()
 	u.cache = nil
 }

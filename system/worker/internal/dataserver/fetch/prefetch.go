@@ -112,6 +112,9 @@ func (f *Fetcher) prefetch(
 	if err := f.c.Store.Stalled(); err != nil {
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
 	}
+	if f.c.Store.CapacityBytes() < dfs.PageSizeBytes { // Its disks are full, so each fetch would be wasted.
+		return 0, noSpaceError(file)
+	}
 	if err := f.prefetchSlots.Acquire(ctx, ref.Mount, weight); err != nil {
 		return 0, dfs.Wrap(err, "cache", file.UfsPath)
 	}
