@@ -92,6 +92,8 @@ type Status struct {
 	// It is reliable only until a leader has served in that generation.
 	Restored bool
 	Fault    error // Fault is the reason why this member's disk rejects or stalls writes, or nil.
+	// NoSuccessor reports that this member keeps leading despite Fault, because no other is fit.
+	NoSuccessor bool
 
 	// Waiting is the reason why this empty member has neither bootstrapped nor joined a cluster.
 	Waiting error

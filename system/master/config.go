@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
@@ -26,6 +27,8 @@ type Config struct {
 	Store       inodestore.Store
 	OpenJournal func(journal.StateMachine) (journal.Journal, error)
 	OpenStore   understore.OpenFunc
+	// Disk, if not nil, tells the leader when to spare its disks.
+	Disk namespace.Disk
 	// Requests, if not nil, records each metadata operation.
 	Requests *metrics.Requests
 	// Diagnostics, if not nil, implements the GetDiagnostics RPC.

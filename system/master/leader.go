@@ -85,6 +85,7 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 
 	l := &leader{term: term, leases: cachelease.New(m.h, coherence.StreamLease, &m.leaseCounters)}
 	e.SetLeaseTable(l.leases)
+	e.SetDisk(m.cfg.Disk)
 	if err = e.Bootstrap(ctx, m.cfg.Superuser, m.cfg.Group, m.cfg.ID, m.cfg.Address); err == nil {
 		err = m.establishIdentity(ctx, e)
 	}
@@ -167,7 +168,7 @@ func (m *Master) assemble(l *leader) error {
 		Stores: l.stores, Blocks: l.blocks, Sessions: l.sessions, Coherence: l.coherence,
 		Accesses: l.accesses, BlockSizeBytes: m.cfg.BlockSizeBytes,
 		Secrets: m.cfg.Security.Secrets, Commits: l.commits, CheckMigrationStep: l.jobs.CheckMigrationStep,
-		Persister: l.persister, DiskFault: func() error { return m.journal.Status().Fault },
+		Persister: l.persister, JournalStatus: m.journal.Status,
 	})
 
 	l.validator = jobmaster.NewValidator(l.Epoch, l.stores, l.executor)

@@ -171,7 +171,9 @@ func (m *Master) Stop() error {
 
 	m.handles.Close()
 	_ = m.follower.Close()
-	if e := m.cfg.Store.Close(); err == nil {
+	if e := m.cfg.Store.Close(); dfs.IsKind(e, dfs.NoSpace) {
+		m.log.Warn("the disk is full, so the next start will replay more of the journal", "error", e)
+	} else if err == nil {
 		err = e
 	}
 	return err

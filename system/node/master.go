@@ -52,13 +52,14 @@ func RunMaster(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 // show what off-heap metadata costs and saves. Such a master never trims its journal.
 func RunHeapMaster(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
 	tuneScheduler()
-	return runMaster(ctx, h, cfg, log, func(h host.Host, _ *config.Master, _ *slog.Logger) (inodestore.Store, error) {
+	open := func(h host.Host, _ *config.Master, _ *disk.Reserve, _ *slog.Logger) (inodestore.Store, error) {
 		return inodestore.OpenHeap(h, "")
-	})
+	}
+	return runMaster(ctx, h, cfg, log, open)
 }
 
 // inodeStoreOpener opens a master's inode store.
-type inodeStoreOpener func(host.Host, *config.Master, *slog.Logger) (inodestore.Store, error)
+type inodeStoreOpener func(host.Host, *config.Master, *disk.Reserve, *slog.Logger) (inodestore.Store, error)
 
 func runMaster(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger, open inodeStoreOpener) error {
 	return run(ctx, h, log, "master", func() (stoppable, error) {
@@ -131,7 +132,7 @@ func (m *Master) open(cfg *config.Config, peers []journal.Member, d drivers.Driv
 		return err
 	}
 
-	m.master, err = m.openMaster(c, peers, stores, log)
+	m.master, err = m.openMaster(c, peers, stores, newMasterDisks(m.h, c, cfg.Security.Private), log)
 	if err != nil {
 		return err
 	}
@@ -220,7 +221,7 @@ func (m *Master) Stop(ctx context.Context) error {
 // openMaster opens the inode store and then the journal, so that a master with a damaged store
 // never contacts its peers.
 func (m *Master) openMaster(
-	c *config.Master, peers []journal.Member, stores *storeOpener, log *slog.Logger,
+	c *config.Master, peers []journal.Member, stores *storeOpener, disks *masterDisks, log *slog.Logger,
 ) (*master.Master, error) {
 	h := m.h
 	advertised, err := journalAddress(c)
@@ -231,7 +232,7 @@ func (m *Master) openMaster(
 		advertised = "" // The port is chosen at bind time, so let the journal advertise its actual address.
 	}
 
-	store, err := m.openInodeStore(h, c, log)
+	store, err := m.openInodeStore(h, c, disks.metadataReserve, log)
 	if err != nil {
 		return nil, err
 	}
@@ -241,14 +242,14 @@ func (m *Master) openMaster(
 	opened, err := master.New(wiring.ConfigureMaster(c, master.Config{
 		Host: h, ID: c.ID, Address: m.address, Store: store, OpenStore: stores.open, Superuser: name, Group: group,
 		Version: version.Version, Log: log, RootURI: rootURI(c), RootOptions: rootOptions(rootURI(c)),
-		Security: m.security.config, Diagnostics: m.monitor.diagnostics,
+		Security: m.security.config, Diagnostics: m.monitor.diagnostics, Disk: disks,
 		Requests: m.monitor.Metrics.Part("master").Requests("Metadata operations", kindResults),
 		OpenJournal: func(sm journal.StateMachine) (journal.Journal, error) {
 			return raftjournal.Open(raftjournal.Config{
 				Host: h, ID: c.ID, Dir: c.Journal.Dir, BindAddr: c.Journal.Address,
 				AdvertiseAddr: advertised, Peers: peers, ForceBootstrap: c.Bootstrap.Force,
 				Timing: raftjournal.Timing{Heartbeat: c.Journal.Election.Timeout, Stall: c.Journal.Stall.Timeout},
-				Health: diskHealth(h, c, store),
+				Health: func() error { return disks.check(store) }, Reserve: disks.journalReserve,
 				Logger: log, Authenticator: members,
 			}, sm)
 		},
@@ -266,13 +267,14 @@ func (m *Master) openMaster(
 
 // openInodeStore opens the inode store, creating its directory if necessary. The caller must close
 // it.
-func openInodeStore(h host.Host, c *config.Master, log *slog.Logger) (inodestore.Store, error) {
+func openInodeStore(h host.Host, c *config.Master, reserve *disk.Reserve, log *slog.Logger) (inodestore.Store, error) {
 	if err := disk.MakePrivateDir(disk.Real, c.Metadata.Dir); err != nil {
 		return nil, dirError(err, "open the inode store", c.Metadata.Dir, "master.metadata.dir")
 	}
 
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,
+		Reserve: reserve,
 		Fatal: func(err error) {
 			log.Error("stopping, because the inode store cannot be written: free space on its disk or repair the "+
 				"disk, and start the master again", "dir", c.Metadata.Dir, "error", err)

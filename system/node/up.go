@@ -349,6 +349,13 @@ func (c *Cluster) CachedBytes() (bytes int64) {
 	return bytes
 }
 
+// YieldDiskSpace has the workers evict until their disks have the given bytes free, if they can.
+func (c *Cluster) YieldDiskSpace(ctx context.Context, bytes int64) {
+	for _, w := range c.workers {
+		w.worker.Store().Yield(ctx, bytes)
+	}
+}
+
 // UnevictableBytes returns the space that pinned and unpersisted files use on all workers.
 func (c *Cluster) UnevictableBytes() (bytes int64) {
 	for _, w := range c.workers {

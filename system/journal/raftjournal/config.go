@@ -39,6 +39,8 @@ type Config struct {
 	// called about twice a second. If it blocks, the disk counts as stalled.
 	// An error that wraps disk.ErrLockLost stops the member.
 	Health func() error
+	// Reserve, if not nil, provides space for the log when the disk is full. The caller refills it.
+	Reserve *disk.Reserve
 	// Authenticator, if not nil, authenticates the other members before any message is read.
 	Authenticator Authenticator
 

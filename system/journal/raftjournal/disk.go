@@ -4,13 +4,13 @@ import (
 	"errors"
 	"io"
 	"slices"
-	"syscall"
 
 	"github.com/cockroachdb/errors/oserror"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/hashicorp/raft-wal/types"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // diskError converts a log or file system error to NoSpace or Unavailable, both of which callers
@@ -19,7 +19,7 @@ func diskError(err error, op, path string) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
+	case disk.IsFull(err):
 		return &dfs.Error{Kind: dfs.NoSpace, Op: op, Path: path, Err: err,
 			Detail: "the journal's disk is full: free space on it, and writes will resume automatically; " +
 				err.Error()}
@@ -142,8 +142,8 @@ func (s segmentFS) ListDir(dir string) ([]string, error) {
 	return names, err
 }
 
-// Create implements types.VFS. It preallocates the file, so that a full disk is usually detected at
-// the start of a segment.
+// Create implements types.VFS. It preallocates the file if the disk has room for all of it.
+// Otherwise appends take what space there is, including that of Config.Reserve.
 func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, error) {
 	path := s.fs.PathJoin(dir, name)
 	if s.fs.exists(path) {
@@ -157,7 +157,7 @@ func (s segmentFS) Create(dir, name string, size uint64) (types.WritableFile, er
 
 	// Preallocation does not rule out ENOSPC later: the segment's last batch and its index (4 bytes
 	// per entry) can extend past size. repairTail handles that case.
-	if err := preallocate(f, int64(size)); err != nil {
+	if err := preallocate(f, int64(size)); err != nil && !disk.IsFull(err) {
 		return nil, errors.Join(err, f.Close(), s.fs.Remove(path))
 	}
 

@@ -38,8 +38,9 @@
 //
 // # Disk failures
 //
-// A full disk fails the proposal with dfs.NoSpace, and the leader steps down. Before the next write
-// the log is reopened, at most a few times per second (logstore.go), and its last segment is
+// On a full disk, the log continues in its preallocated segment, and then in Config.Reserve. After
+// that, the disk fails the proposal with dfs.NoSpace, and the leader steps down. Before the next
+// write the log is reopened, at most a few times per second (logstore.go), and its last segment is
 // repaired (tail.go). The member therefore recovers by itself when space is freed. Terms and votes
 // are overwritten in place in a preallocated file, because hashicorp/raft panics if it cannot save
 // them (metafile.go).

@@ -44,9 +44,10 @@ type Journal struct {
 
 	running atomic.Bool // set once Open has started Raft
 
-	watchdog *disk.Watchdog // watches the writes of the log and the state machine
-	disk     atomic.Pointer[diskState]
-	fenced   atomic.Bool // see stall.go
+	watchdog    *disk.Watchdog // watches the writes of the log and the state machine
+	disk        atomic.Pointer[diskState]
+	fenced      atomic.Bool // see stall.go
+	noSuccessor atomic.Bool // see journal.Status
 
 	membershipMu *host.Mutex   // held while a membership change is checked and committed
 	staleIndex   atomic.Uint64 // see staleEntry
@@ -257,10 +258,14 @@ func (j *Journal) Leader() string {
 func (j *Journal) Status() journal.Status {
 	st := journal.Status{
 		Term: j.raft.CurrentTerm(), AppliedIndex: j.sm.AppliedIndex(), LeaderID: j.Leader(),
-		LogBytes: j.disk.Load().logBytes, Fault: j.fault(),
+		LogBytes: j.disk.Load().logBytes, Fault: j.fault(), NoSuccessor: j.noSuccessor.Load(),
 	}
 	if j.watchdog.Stalled() { // The stalled operation may hold a lock that the remaining fields need.
 		return st
+	}
+
+	if st.Fault != nil && !j.hasOtherVoters() {
+		st.NoSuccessor = true
 	}
 
 	st.CommitIndex = j.CommitIndex()

@@ -38,17 +38,17 @@ func (j *Journal) stepDownLoop() {
 		if j.Leader() != "" {
 			j.adaptElectionTimeout(0)
 		}
-		if j.raft.State() != raft.Leader || j.watchdog.Stalled() { // stallLoop handles a stall.
-			continue
-		}
 
 		fault := j.fault()
-		if fault == nil {
+		if fault == nil || j.raft.State() != raft.Leader || j.watchdog.Stalled() { // stallLoop handles a stall.
+			j.noSuccessor.Store(false)
 			continue
 		}
 
 		// Transfer blocks proposals, so call it only if there is a target.
-		if slices.ContainsFunc(j.probeAll(j.ctx, j.others(j.voters()), probeTimeLimit), j.canLead) {
+		found := slices.ContainsFunc(j.probeAll(j.ctx, j.others(j.voters()), probeTimeLimit), j.canLead)
+		j.noSuccessor.Store(!found)
+		if found {
 			err := j.Transfer(j.ctx, "")
 			j.config.Logger.Warn("journal: stepping down because of this master's disk", "fault", fault, "error", err)
 		}

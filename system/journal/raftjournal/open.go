@@ -156,7 +156,9 @@ func (j *Journal) openLog() (err error) {
 	if j.fs.exists(j.fs.PathJoin(j.config.Dir, snapshotsDirName)) && !j.fs.exists(j.fs.PathJoin(dir, metaFileName)) {
 		return corruptedError("open journal", j.config.Dir, "its log is missing (%s)", dir)
 	}
-	j.log, err = openLog(j.host, j.fs, dir, j.config.SegmentBytes, j.logger)
+
+	files := fileSystem{j.config.Reserve.FS(j.fs.FS, func(string) bool { return true })}
+	j.log, err = openLog(j.host, files, dir, j.config.SegmentBytes, j.logger)
 	if err != nil {
 		return err
 	}

@@ -86,7 +86,10 @@ func steps() []step {
 		writeStep("seal without its commit", sealing, noCommit),
 		writeStep("seal written", sealing, all),
 		opStep("next segment", opCreate, isSegment),
-		opStep("next segment's space", opPreallocate, isSegment),
+		{"segment without preallocation", func(op, path string, data []byte) (bool, int) {
+			starts := op == opWrite && len(data) > segmentHeaderBytes && data[0] > segment.FrameCommit
+			return isSegment(path) && (op == opPreallocate || starts), half(len(data))
+		}},
 		writeStep("list of segments", meta, none),
 		writeStep("list of segments torn", meta, half),
 		opStep("list of segments' sync", opSync, isMeta),

@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/sstable/block"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/forebay/forebay/system/host/disk"
 )
 
 // Options configure the Pebble driver. The zero value suits up to a billion files.
@@ -26,6 +28,9 @@ type Options struct {
 	CompactionTasks int
 	// Logger receives Pebble's errors. The default is slog.Default().
 	Logger *slog.Logger
+	// Reserve, if not nil, provides space on a full disk for the writes that must not fail, such as
+	// those of the manifest. The caller refills it.
+	Reserve *disk.Reserve
 	// Fatal is called if Pebble cannot continue, for example because a full disk refuses the write
 	// of its manifest. It must end the process; a restart recovers from the journal. If it is nil
 	// or returns, the store panics.

@@ -66,7 +66,9 @@ func OpenPebble(h host.Host, dir string, opts Options) (Store, error) {
 	}
 
 	s.lock = lock
-	s.fs = fileSystem{lock.FS()}
+
+	// Pebble retries a flush or a compaction, and those would soon use up the reserve.
+	s.fs = fileSystem{opts.Reserve.FS(lock.FS(), func(name string) bool { return !isTable(name) })}
 
 	// Pebble takes the space for its memtables out of the block cache, and normally holds two: the
 	// active one and a spare. Without this allowance, a small cache would hold no blocks at all.
@@ -317,10 +319,11 @@ func (s *pebbleStore) Apply(index uint64, fill func(Batch)) error {
 		s.ingested += uint64(len(table))
 	}
 
+	slowReplay := s.ingested >= s.opts.MemTableBytes/2 || index >= s.flushStarted+maxReplayEntries
 	waiting, err := g.buffer.add(&b.writes)
 	switch {
 	case err != nil:
-	case s.ingested >= s.opts.MemTableBytes/2 || index >= s.flushStarted+maxReplayEntries:
+	case slowReplay && s.health.fault() == nil:
 		// Neither ingested tables nor small entries fill a memtable soon, but both take long to
 		// replay.
 		s.ingested = 0

@@ -38,6 +38,7 @@ type diskHealth struct {
 	flush, compaction error         // the result of the last attempt
 	failures          int           // consecutive failed flushes
 	gaveUp            chan struct{} // closed when a failure reaches or exceeds maxFlushFailures
+	recovered         chan struct{} // closed when a flush succeeds; nil unless the last one has failed
 }
 
 // Fault implements FaultReporter.
@@ -66,6 +67,17 @@ func systemError(err error) error {
 // watch adds hooks to options that report flush and compaction results to d.
 func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 	options.FS = pausingFS{options.FS, d}
+	logError := options.EventListener.BackgroundError
+	options.EventListener.BackgroundError = func(err error) {
+		d.mu.Lock()
+		repeated := d.failures > maxFlushFailures
+		d.mu.Unlock()
+
+		if !repeated { // The log may be on the same full disk.
+			logError(err)
+		}
+	}
+
 	options.EventListener.FlushEnd = func(info pebble.FlushInfo) {
 		d.mu.Lock()
 		defer d.mu.Unlock()
@@ -73,7 +85,15 @@ func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 		d.flush = systemError(info.Err)
 		if d.flush == nil {
 			d.failures = 0
+			if d.recovered != nil {
+				close(d.recovered)
+				d.recovered = nil
+			}
 			return
+		}
+
+		if d.recovered == nil {
+			d.recovered = make(chan struct{})
 		}
 		d.failures++
 		if d.failures >= maxFlushFailures && d.gaveUp != nil {
@@ -93,7 +113,27 @@ func (d *diskHealth) watch(options *pebble.Options) *pebble.Options {
 // flushOrFail is like db.Flush, but returns the disk's error instead of blocking until the disk
 // recovers.
 func (d *diskHealth) flushOrFail(db *pebble.DB) error {
+	// Each request for a flush seals a memtable, and Apply blocks at a few of them. So make no
+	// request while Pebble is retrying an earlier one.
+	d.mu.Lock()
+	recovered := d.recovered
+	d.mu.Unlock()
+
+	if recovered != nil {
+		if err := d.await(recovered); err != nil {
+			return err
+		}
+	}
+
 	flushed, err := db.AsyncFlush()
+	if err != nil {
+		return err
+	}
+	return d.await(flushed)
+}
+
+// await waits until done is closed, or returns the disk's error once flushes keep failing.
+func (d *diskHealth) await(done <-chan struct{}) (err error) {
 	for err == nil {
 		d.mu.Lock()
 		if d.gaveUp == nil {
@@ -101,7 +141,7 @@ func (d *diskHealth) flushOrFail(db *pebble.DB) error {
 		}
 		gaveUp := d.gaveUp
 		d.mu.Unlock()
-		if host.AwaitEither(flushed, gaveUp) {
+		if host.AwaitEither(done, gaveUp) {
 			return nil
 		}
 		err = d.fault()
@@ -118,12 +158,15 @@ type pausingFS struct {
 
 // Create implements vfs.FS.
 func (f pausingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
-	if strings.HasSuffix(name, ".sst") && f.health.fault() != nil {
+	if isTable(name) && f.health.fault() != nil {
 		// Pebble's goroutines always run in real time.
 		_ = host.NewReal().Sleep(context.Background(), retryPause)
 	}
 	return f.FS.Create(name, category)
 }
+
+// isTable reports whether a file is an sstable that Pebble has written.
+func isTable(name string) bool { return strings.HasSuffix(name, ".sst") }
 
 // Unwrap implements vfs.FS.
 func (f pausingFS) Unwrap() vfs.FS { return f.FS }

@@ -71,7 +71,7 @@ func TestFullDiskOfAWorker(t *testing.T) {
 	if err == nil {
 		t.Fatal("48 MiB fit on a disk of 24 MiB")
 	}
-	if k := dfs.KindOf(err); k != dfs.NoSpace && k != dfs.ResourceExhausted {
+	if k := dfs.KindOf(err); k != dfs.NoSpace {
 		t.Errorf("a full disk: %v", err)
 	}
 
@@ -208,6 +208,109 @@ func TestFullDiskOfAMaster(t *testing.T) {
 			t.Fatalf("acknowledged directory %d is lost", i)
 		}
 	}
+	noPanics(t, c)
+}
+
+// TestFullDisksOfAllMasters checks that masters whose disks are full refuse new files at once, go
+// on reading and removing beyond the end of a log segment and across a restart, and recover.
+func TestFullDisksOfAllMasters(t *testing.T) {
+	dir, under := t.TempDir(), t.TempDir()
+	disks := []string{filepath.Join(dir, "m1"), filepath.Join(dir, "m2"), filepath.Join(dir, "m3")}
+	for _, disk := range disks {
+		mountTmpfs(t, disk, 160)
+	}
+
+	c, err := testcluster.Start(testcluster.Config{
+		Binary: testenv.Forebay(t), Dir: dir, Masters: 3, Workers: 1, Capacity: "16MiB", RootURI: under,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+
+	ready(t, c)
+	cl := connect(t, c)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
+	defer cancel()
+
+	for _, name := range []string{"/kept", "/first", "/second"} {
+		if err := cl.WriteFile(ctx, name, []byte("data")); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	for _, disk := range disks {
+		fillDisk(t, disk)
+	}
+
+	made := 0
+	testenv.Eventually(t, "a refusal", func() error {
+		made++
+		short, cancel := context.WithTimeout(ctx, 10*time.Second)
+		defer cancel()
+
+		err := cl.Mkdir(short, fmt.Sprint("/dir", made))
+		if dfs.IsKind(err, dfs.DeadlineExceeded) {
+			t.Fatalf("the refusal is retried: %v", err)
+		}
+		if !dfs.IsKind(err, dfs.NoSpace) {
+			return fmt.Errorf("mkdir: %w", err)
+		}
+		return nil
+	})
+
+	// Reads write to the journal too, because they load metadata. Links fill it quickly.
+	target := strings.Repeat("t", 4000)
+	loaded := 0
+	for err = nil; err == nil; loaded++ {
+		name := fmt.Sprint("links", loaded)
+		if err := os.Mkdir(filepath.Join(under, name), 0o755); err != nil || loaded > 1000 {
+			t.Fatalf("after %d directories: %v", loaded, err)
+		}
+		for i := range 100 {
+			if err := os.Symlink(target, filepath.Join(under, name, fmt.Sprint(i))); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		for _, err = range cl.List(ctx, "/"+name, client.WithSyncInterval(0)) {
+			if err != nil {
+				break
+			}
+		}
+	}
+
+	if !dfs.IsKind(err, dfs.NoSpace) || loaded*100*len(target) < 64<<20 {
+		t.Fatalf("after loading %d directories: %v", loaded, err)
+	}
+
+	check := func(removable string) {
+		t.Helper()
+		if got, err := cl.ReadFile(ctx, "/kept"); err != nil || string(got) != "data" {
+			t.Fatalf("a read on full disks: %q, %v", got, err)
+		}
+		if err := cl.Remove(ctx, removable, client.RemoveOptions{}); err != nil {
+			t.Fatalf("a removal on full disks: %v", err)
+		}
+	}
+
+	check("/first")
+	for _, n := range c.Nodes("master") {
+		n.Kill()
+	}
+	for _, n := range c.Nodes("master") {
+		if err := n.Start(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	check("/second")
+
+	for _, disk := range disks {
+		if err := syscall.Mount("", disk, "", syscall.MS_REMOUNT, "size=400m"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	testenv.Eventually(t, "a change after the disks got space", func() error { return cl.Mkdir(ctx, "/after") })
 	noPanics(t, c)
 }
 

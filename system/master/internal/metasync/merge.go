@@ -66,7 +66,7 @@ func (m *merge) run(chunk *namespace.Listing) error {
 	}
 
 	large := len(m.trees) > 0 && m.inodes >= buggifyAlwaysStage.Bound(m.s.h, minStaged, 1)
-	if large || m.directories >= minStagedDirectories {
+	if (large || m.directories >= minStagedDirectories) && m.s.e.MayStage() {
 		defer m.s.e.Discard(m.trees)
 		if err := m.s.e.Stage(m.ctx, m.trees, m.inodes, mount); err != nil {
 			return err

@@ -68,7 +68,7 @@ func LastAccess(r inodestore.Reader, n *inodestore.Inode, mount dfs.MountID) (ti
 // too. NoteAccess skips files that are gone or whose time is recent enough. It looks up every file
 // under the evaluator's lock, so callers should pass few at a time.
 func (e *Evaluator) NoteAccess(ctx context.Context, files []*proto.FileAccess, lost []uint64) (*Proposal, error) {
-	return e.do(ctx, Request{}, nil, func(t *txn) error {
+	return e.do(ctx, Request{fromRead: true}, nil, func(t *txn) error {
 		now := e.now()
 		for _, id := range lost {
 			if id == allFiles || e.m.Mounts().ByID(dfs.MountID(id)) != nil {

@@ -55,6 +55,7 @@ type Evaluator struct {
 	onReplicated func(before, after *inodestore.Inode) // see OnReplicated; may be nil
 	stopped      host.Event                            // set when nothing more will be proposed
 	leases       *cachelease.Table                     // see SetLeaseTable; may be nil
+	disk         Disk                                  // see SetDisk; may be nil
 
 	mu          sync.Mutex // guards the following fields; never held while blocking
 	view        *overlay
@@ -253,6 +254,7 @@ type Request struct {
 	bytes int    // the space that the transaction needs in the batch, if that is known
 
 	addsSnapshot bool // the paths of the request may be virtual
+	fromRead     bool // see checkReserve
 }
 
 // onlyIf checks r.OnlyIf.
@@ -355,6 +357,9 @@ func (e *Evaluator) evaluateAndUnlock(r *Request, paths []dfs.Path, f func(t *tx
 	}
 	if err == nil {
 		err = t.readErr
+	}
+	if err == nil {
+		err = e.checkReserve(r, t)
 	}
 	if err == nil && len(t.dirs) > 0 {
 		err = t.countSubdirs()

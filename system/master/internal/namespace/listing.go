@@ -85,7 +85,7 @@ func (s ListingSync) Apply(
 	ctx context.Context, differences []Difference, finished *Listing,
 ) (recheck []string, err error) {
 	e := s.Watch.e
-	r := Request{Identity: dfs.Identity{User: "root"}, Lock: s.Lock, watch: s.Watch}
+	r := Request{Identity: dfs.Identity{User: "root"}, Lock: s.Lock, watch: s.Watch, fromRead: true}
 	paths := []dfs.Path{s.Dir.Join("\x00")} // No entry has this name, so only locks on Dir and its ancestors conflict.
 	if s.Lock != nil {
 		paths = s.Lock.paths
@@ -383,6 +383,9 @@ func (s *staging) logTable() {
 	table, err := s.table.Finish()
 	if s.err == nil {
 		s.err = err
+	}
+	if s.err == nil && !s.e.MayStage() {
+		s.err = dfs.Errorf(dfs.NoSpace, "import", "", "the leading master's disk has filled up: free space on it")
 	}
 	if table != nil {
 		s.log(effect{kind: effectIngest, value: table})

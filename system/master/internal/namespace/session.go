@@ -425,6 +425,14 @@ func (e *Evaluator) replay(r Request) (*Proposal, error) {
 	return nil, s.checkCapacity(r.AckedBelow)
 }
 
+// HasResult reports whether an earlier attempt of the mutation r has a recorded result.
+func (e *Evaluator) HasResult(r Request) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	proposal, _ := e.replay(r)
+	return proposal != nil
+}
+
 // sessionClosing reports whether the end of a session is proposed but not yet applied.
 func (o *overlay) sessionClosing(id dfs.SessionID) bool {
 	p, pending := o.records[recordKey{inodestore.TableSession, string(idKey(uint64(id)))}]

@@ -33,7 +33,7 @@ type SyncEntry struct {
 func (e *Evaluator) SyncChildren(
 	ctx context.Context, lock *PathLock, dir dfs.Path, entries []SyncEntry, loaded bool, onRemoved Removed,
 ) (int, error) {
-	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock}
+	r := Request{Identity: dfs.Identity{User: "root"}, Lock: lock, fromRead: true}
 	changed := 0
 
 	// Wait for conflicts only on the paths that the caller has locked. Waiting for all of dir could

@@ -34,7 +34,7 @@ func (e *Evaluator) PutSyncTimes(ctx context.Context, times []SyncTime) error {
 		values[i] = times[i].encode()
 	}
 
-	_, err := e.do(ctx, Request{}, nil, func(t *txn) error {
+	_, err := e.do(ctx, Request{fromRead: true}, nil, func(t *txn) error {
 		for i, s := range times {
 			dir, err := inodeByID(e.view, e.view.Record, s.Dir)
 			if err != nil {

@@ -110,7 +110,7 @@ func (b *batch) dispatch(i int) {
 		b.reads = append(b.reads, i)
 		return
 	}
-	if s.needsSpace && b.checkSpace() != nil {
+	if s.needsSpace && b.checkSpace() != nil && !b.isRetry(op) {
 		b.fail(i, b.noSpace)
 		return
 	}
@@ -128,18 +128,30 @@ func (b *batch) dispatch(i int) {
 	})
 }
 
-// checkSpace returns an error if the master's disk is full. The error is one that clients retry,
-// because another master may take over, and an earlier attempt may have taken effect.
+// checkSpace returns an error if the master's disk is full. Clients retry it only if another master
+// may take over.
 func (b *batch) checkSpace() error {
-	if b.spaceChecked || b.DiskFault == nil {
+	if b.spaceChecked || b.JournalStatus == nil {
 		return b.noSpace
 	}
 
 	b.spaceChecked = true
-	if fault := b.DiskFault(); dfs.IsKind(fault, dfs.NoSpace) {
-		b.noSpace = dfs.Errorf(dfs.ResourceExhausted, "log the change", "", "on the leading master: %v", fault)
+	if status := b.JournalStatus(); dfs.IsKind(status.Fault, dfs.NoSpace) {
+		kind := dfs.ResourceExhausted
+		if status.NoSuccessor {
+			kind = dfs.NoSpace
+		}
+		b.noSpace = dfs.Errorf(kind, "log the change", "", "on the leading master: %v", status.Fault)
 	}
 	return b.noSpace
+}
+
+// isRetry reports whether an earlier attempt of a mutation has begun or taken effect. Refusing the
+// mutation would then misreport its outcome.
+func (b *batch) isRetry(op *proto.Operation) bool {
+	req := b.req
+	req.Sequence = op.Sequence
+	return b.isRunning(req) || b.Evaluator.HasResult(req)
 }
 
 // runInline calls a mutation's handler in the batch's goroutine. It returns false if the handler

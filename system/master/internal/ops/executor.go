@@ -40,6 +40,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/master/internal/accesstime"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/coherence"
@@ -72,8 +73,8 @@ type Config struct {
 	Persister *persister.Persister
 	// CheckMigrationStep returns an error unless a running migrate job has to make the change now.
 	CheckMigrationStep func(context.Context, *proto.ChangeMount) error
-	// DiskFault, if not nil, returns what is wrong with the master's disks.
-	DiskFault func() error
+	// JournalStatus, if not nil, reports whether the master's disk is full.
+	JournalStatus func() journal.Status
 	// BlockSizeBytes is the default block size of new files.
 	BlockSizeBytes int64
 }

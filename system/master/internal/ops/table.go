@@ -126,9 +126,8 @@ type spec struct {
 	// needsEntry marks an operation on an entry that must exist: its source, or else its path. The
 	// entry is synced first whenever a GetStatus would sync it.
 	needsEntry bool
-	// needsSpace marks an operation that is refused while the master's disk is full. The rest of
-	// the journal's preallocated segment is kept for sessions, for writes in progress, and for
-	// operations that free space. Once it is used up, the master cannot lead.
+	// needsSpace marks an operation that is refused while the master's disk is full. The journal's
+	// reserve is kept for reads, sessions, writes in progress, and operations that free space.
 	needsSpace bool
 	// exclusive reports whether the operation depends on its path or target being free. An entry
 	// there is synced in the same way, because another program may have removed it. nil means
