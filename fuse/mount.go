@@ -187,8 +187,14 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		Client: cfg.Client, Kernel: m.conn, Supervisor: o.Supervisor, Log: o.Log,
 		MinBytes: o.PassthroughMinBytes, BeforeAcquire: o.beforePassthrough,
 	})
+
+	stagingDir := staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state)
+	if o.YieldDiskSpace != nil {
+		stagingDir.ShareDisk(o.YieldDiskSpace, staging.DefaultMemoryBytes)
+	}
+
 	fs := general.New(general.Config{
-		Config: cfg, Staging: staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state),
+		Config: cfg, Staging: stagingDir,
 		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
 		NoSymlinks: o.NoSymlinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
 		ReadOnly: o.ReadOnly, LocalLocks: o.LocalLocks,

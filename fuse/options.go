@@ -72,6 +72,9 @@ type Options struct {
 	// /var/tmp. StagingBytes limits their total size, including files whose upload failed.
 	StagingDir   string
 	StagingBytes int64
+	// YieldDiskSpace, if not nil, has a cache that shares its disk with StagingDir evict until the
+	// given bytes are free. What still does not fit is then staged in memory, up to 256 MiB.
+	YieldDiskSpace func(bytes int64)
 
 	// NoPassthrough disables passthrough, which otherwise applies to files of at least
 	// PassthroughMinBytes that a worker on this machine has cached, and has not packed.

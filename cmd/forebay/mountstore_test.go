@@ -638,6 +638,46 @@ func TestMountStoreOnSmallDisk(t *testing.T) {
 	m.awaitNothingLeft()
 }
 
+// TestMountStoreWhileDiskIsFilled checks that files are written, also after a crash of the daemon,
+// while another program takes every byte that the cache's disk has free.
+func TestMountStoreWhileDiskIsFilled(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", strings.Repeat("x", 20<<20))
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt disk; mount -t tmpfs -o size=400m,mode=755 tmpfs disk; head -c 40M /dev/urandom >checkpoint")
+	mount := m.start("forebay mount s3://data mnt --cache-dir disk/cache", "Cache:")
+	m.ok("until mountpoint -q mnt; do sleep 0.1; done; cat mnt/file >/dev/null")
+
+	filler := m.start(`bash -c 'while :; do cat /dev/zero >>disk/other; echo full; sleep 0.05; done'`, "full")
+	m.ok(`for n in 1 2 3; do
+		mkdir mnt/$n; cp checkpoint mnt/$n/new; mv mnt/$n/new mnt/$n/done; echo $n >>mnt/log; sleep 0.5
+	done`)
+	m.ok("wc -c < <(cat mnt/file)", fmt.Sprint(20<<20))
+
+	m.ok(fmt.Sprintf("kill -KILL $(cat /proc/%d/task/*/children); echo 4 >>mnt/log; umount mnt", mount.Process.Pid))
+	if code := mount.wait(); code != 0 {
+		t.Errorf("exit code %d:\n%s", code, mount.output())
+	}
+	must(t, filler.Process.Kill())
+	filler.wait()
+
+	m.ok("forebay mount s3://data mnt --background --cache-dir other")
+	m.ok("for n in 1 2 3; do cmp checkpoint mnt/$n/done; done; cat mnt/log; umount mnt", "1\n2\n3\n4\n")
+}
+
+// TestWriteBackBeyondCache checks that a file that cannot fit into the cache fails with ENOSPC,
+// whether or not it fits into the staging space.
+func TestWriteBackBeyondCache(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, root).with(newBucket(t, "file", "x").variables()...)
+	for _, staging := range []string{"1GiB", "32MiB"} {
+		m.ok("mkdir -p mnt; forebay mount s3://data mnt --background --write-back --cache-size 64MiB " +
+			"--cache-dir cache" + staging + " --staging-size " + staging)
+		m.fails("dd if=/dev/zero of=mnt/large bs=1M count=100", "No space left")
+		m.ok("echo small >mnt/small" + staging + "; umount mnt")
+	}
+}
+
 // TestUpNeedsNoDir checks where `forebay up` keeps its state by default.
 func TestUpNeedsNoDir(t *testing.T) {
 	t.Parallel()

@@ -203,6 +203,9 @@ func errLost(path dfs.Path, cause error) error {
 	if cause == nil {
 		return dfs.Errorf(dfs.DataLost, "write", string(path), detail)
 	}
+	if dfs.IsKind(cause, dfs.NoSpace) || dfs.IsKind(cause, dfs.QuotaExceeded) {
+		return cause // Writing the file again would not help.
+	}
 	return dfs.Errorf(dfs.DataLost, "write", string(path), "%v; "+detail, cause)
 }
 

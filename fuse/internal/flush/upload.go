@@ -45,7 +45,7 @@ func layoutOf(p Pending) layout {
 func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 	gaps, unchanged := l.gaps.Within(u.Length(), end), l.unchanged.Within(u.Length(), end)
 
-	large := max(end, l.copy.Length()) >= streamStepBytes && !u.keepsCopy
+	large := max(end, l.copy.Length()) >= streamStepBytes && !u.keepsCopy && l.copy.IsOnDisk()
 	if u.Length() == 0 && end > 0 && large && len(gaps) == 0 && !l.gaps.HasRemote() && len(l.unchanged) == 0 {
 		u.UseStagingFile(l.copy.Path())
 	}
@@ -88,6 +88,10 @@ func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 func (u *upload) rewrite(l layout, units []int64) error {
 	content := staging.Content{Copy: l.copy, Base: l.base}
 	for _, start := range units {
+		if err := u.leaveIncompleteFile(l.copy); err != nil {
+			return err
+		}
+
 		u.rewritten = true
 		if err := u.Rewrite(content, start, min(start+rewriteBytes, u.Length())); err != nil {
 			return err
@@ -98,10 +102,21 @@ func (u *upload) rewrite(l layout, units []int64) error {
 
 // sendCopy continues the upload up to the offset end, with the bytes that c stores.
 func (u *upload) sendCopy(c *staging.Copy, end int64) error {
+	if err := u.leaveIncompleteFile(c); err != nil {
+		return err
+	}
 	if u.ReadsStagingFile() {
 		return u.WriteStaged(end - u.Length())
 	}
 	return u.transfer(c, end)
+}
+
+// leaveIncompleteFile stops the worker from reading the staging file once that lacks bytes of c.
+func (u *upload) leaveIncompleteFile(c *staging.Copy) error {
+	if c.IsOnDisk() {
+		return nil
+	}
+	return u.CloseStagingFile()
 }
 
 // transfer continues the upload up to the offset end, with the bytes that r has at those offsets.

@@ -89,7 +89,7 @@ func (c *Copy) Release() {
 		_ = c.file.Close()
 		return
 	}
-	if c.handOver != nil {
+	if c.handOver != nil && c.IsOnDisk() {
 		c.handOver()
 	} else {
 		c.dir.discard(c.file)
@@ -99,6 +99,9 @@ func (c *Copy) Release() {
 
 // Path returns the path of the staging file.
 func (c *Copy) Path() string { return c.file.path }
+
+// IsOnDisk reports whether the file at Path has all stored bytes; see Dir.ShareDisk.
+func (c *Copy) IsOnDisk() bool { return c.file.isOnDisk() }
 
 // HandOver is like Release, but the last release calls take instead of emptying the staging file,
 // which must have the content of v. take may move the file away.
@@ -441,7 +444,7 @@ type Record struct {
 // Record returns what Dir.Reopen needs after a crash.
 func (c *Copy) Record() Record {
 	length, gaps := c.Layout()
-	return Record{c.file.id, length, gaps, c.Dropped() > 0}
+	return Record{c.file.id, length, gaps, c.Dropped() > 0 || !c.IsOnDisk()}
 }
 
 // Code encodes or decodes the record.
@@ -461,7 +464,7 @@ func (r *Record) Length() int64 { return r.length }
 // The crash may have interrupted a change, which the kernel will resend. A longer file is cut to
 // the recorded length, so that a resent append is not applied twice. A shorter one stays as it is.
 func (d *Dir) Reopen(r Record) (*Copy, error) {
-	if r.dropped { // The upload that had the rest has ended with the daemon.
+	if r.dropped { // The upload or the memory that had the rest has ended with the daemon.
 		return nil, ErrDropped
 	}
 

@@ -50,6 +50,7 @@ type Dir struct {
 	state  *recovery.State
 	used   atomic.Int64 // the bytes that are reserved
 	unsent unsentFiles
+	shared *sharedDisk // nil unless ShareDisk was called
 
 	mu        sync.Mutex
 	spare     []*file
@@ -149,8 +150,22 @@ func (d *Dir) Free() int64 { return d.Limit - d.used.Load() - d.unsent.bytes.Loa
 
 // IsTight reports whether the directory or its disk is so full that other files may soon not fit.
 func (d *Dir) IsTight() bool {
+	switch {
+	case d.Free() < d.Limit/4:
+		return true
+	case d.shared == nil:
+		return d.isDiskLow()
+	case d.Used() <= d.shared.limitBytes/2 || !d.isDiskLow():
+		return false // Whatever happens to the disk, as much again fits into memory.
+	}
+
+	d.shared.yield(reservedDiskBytes + yieldBytes)
+	return d.isDiskLow()
+}
+
+func (d *Dir) isDiskLow() bool {
 	usage, err := d.disk.GetDiskUsage(d.Path)
-	return d.Free() < d.Limit/4 || (err == nil && usage.AvailBytes < reservedDiskBytes)
+	return err == nil && usage.AvailBytes < reservedDiskBytes
 }
 
 // Used returns the bytes in use, without those of unsent files.
@@ -185,12 +200,16 @@ func (d *Dir) create() (*file, error) {
 	}
 
 	path := filepath.Join(d.Path, strings.Replace(disk.StagingPattern, "*", d.randomName(), 1))
-	scratch, err := disk.CreateScratch(d.disk, path)
+	var scratch disk.ScratchFile
+	err := d.shared.withSpace(0, func() (err error) {
+		scratch, err = disk.CreateScratch(d.disk, path)
+		return err
+	})
 	if err != nil {
 		return nil, d.createError(err)
 	}
 
-	f := &file{ScratchFile: scratch, path: path}
+	f := &file{ScratchFile: d.shared.wrap(scratch), path: path}
 	d.assignID(f)
 	return f, nil
 }
@@ -227,7 +246,7 @@ func (d *Dir) keepFromCleanup() {
 
 func (d *Dir) createError(err error) error {
 	kind := dfs.Unknown
-	if errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT) {
+	if disk.IsFull(err) {
 		kind = dfs.NoSpace
 	}
 	return dfs.Errorf(kind, "stage", d.Path, "%v: choose another --staging-dir", err)
@@ -287,9 +306,13 @@ func (d *Dir) handOver(f *file, v dfs.FileVersion, take func(path string)) {
 }
 
 // preserve renames a file to unsent-INODE-NAME.RANDOM, makes it durable, and counts it as unsent.
-// It returns the file's path, even with an error.
+// It returns the file's path, even with an error, unless the disk has no room for all of the file.
 func (d *Dir) preserve(f *file, inode dfs.InodeID, name string) (string, error) {
 	d.state.Drop(&f.slot)
+	if err := f.moveToDisk(); err != nil {
+		_ = d.disk.Remove(f.path) // Its missing ranges would read as zeros.
+		return "", diskError(err)
+	}
 
 	name = strings.ToValidUTF8(name[:min(len(name), maxPreservedNameBytes)], "")
 	path := filepath.Join(d.Path, fmt.Sprintf("%s%d-%s.%s", unsentPrefix, inode, name, d.randomName()))
@@ -331,12 +354,13 @@ func (d *Dir) claim(id uint64) (*file, error) {
 	}
 
 	delete(d.unclaimed, id)
-	var err error
-	f.ScratchFile, err = disk.OpenScratch(d.disk, f.path)
+	scratch, err := disk.OpenScratch(d.disk, f.path)
 	if err != nil {
 		d.state.Drop(&f.slot)
 		return nil, err
 	}
+
+	f.ScratchFile = d.shared.wrap(scratch)
 	return f, nil
 }
 

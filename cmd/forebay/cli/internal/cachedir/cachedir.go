@@ -215,6 +215,10 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	}
 
 	statedir.MarkTree(d.Path)
+	if r.Resuming { // The record is still right, and the disk may be full.
+		return d, nil
+	}
+
 	d.Record.Store = r.Store
 	d.Record.MountPoint = r.MountPoint
 	if err := d.save(); err != nil {

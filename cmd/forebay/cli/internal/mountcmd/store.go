@@ -200,6 +200,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
+	o.YieldDiskSpace = store.YieldDiskSpace
 	store.SetLocalCheck(func() []string { return fuse.StagingProblems(o.StagingDir) })
 
 	// Refuse what only the cache would hold, because a cache may be discarded.

@@ -303,6 +303,10 @@ func (s *Store) discard(ctx context.Context) error {
 // SetLocalCheck makes the doctor report the problems that check returns.
 func (s *Store) SetLocalCheck(check func() []string) { s.cluster.SetLocalCheck(check) }
 
+// YieldDiskSpace evicts cached data until the cache's disk has the given bytes free, if it can. It
+// may run concurrently with all methods but Close.
+func (s *Store) YieldDiskSpace(bytes int64) { s.cluster.YieldDiskSpace(context.Background(), bytes) }
+
 // Wait returns nil when ctx ends, or an error if the master stops for good before that. It may run
 // concurrently with all methods but Close.
 func (s *Store) Wait(ctx context.Context) error {
@@ -467,8 +471,11 @@ func updateTo(m, old admin.Mount) admin.MountUpdate {
 func (s *Store) startRecordingUsage() error {
 	s.Dir.Record.Master = s.cluster.Masters()[0]
 	s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
-	if err := s.Dir.Save(); err != nil {
-		return err
+
+	// Applications are waiting for a mount that resumes, and can do without the record.
+	saved := s.Dir.Save()
+	if saved != nil && !(s.cfg.Resuming && dfs.IsKind(saved, dfs.NoSpace)) {
+		return saved
 	}
 
 	ctx, cancel := s.h.WithCancel(context.Background())
@@ -482,9 +489,9 @@ func (s *Store) startRecordingUsage() error {
 	s.h.Go("record-cache-usage", func() {
 		defer done.Set()
 		for s.h.Sleep(ctx, usageInterval) == nil {
-			if used := s.cluster.CachedBytes(); used != dir.Record.UsedBytes {
+			if used := s.cluster.CachedBytes(); used != dir.Record.UsedBytes || saved != nil {
 				dir.Record.UsedBytes = used
-				_ = dir.Save() // An old value only makes the choice of a capacity less exact.
+				saved = dir.Save() // An old value only makes the choice of a capacity less exact.
 			}
 		}
 	})
