@@ -95,6 +95,9 @@ func (u *upload) closeStagingFile() error {
 func (w *Writer) HandOver(ctx context.Context, path string) error {
 	ctx, cancel := w.c.core.Host.WithTimeout(ctx, cacheFillWait)
 	defer cancel()
+
+	// The leader renews no token for a write that has ended, but the old one may still be valid.
+	w.created = w.c.core.Host.Now()
 	return w.offer(ctx, w.staged.worker, path)
 }
 
