@@ -757,6 +757,7 @@ type RegisterResponse struct {
 	Shares          *ShareTable            `protobuf:"bytes,4,opt,name=shares,proto3" json:"shares,omitempty"`                    // only in the first response
 	Filter          *ReportFilter          `protobuf:"bytes,5,opt,name=filter,proto3" json:"filter,omitempty"`                    // likewise
 	Members         *MembersSummary        `protobuf:"bytes,6,opt,name=members,proto3" json:"members,omitempty"`
+	Masters         *MasterList            `protobuf:"bytes,7,opt,name=masters,proto3" json:"masters,omitempty"` // only in the first response
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -833,6 +834,13 @@ func (x *RegisterResponse) GetMembers() *MembersSummary {
 	return nil
 }
 
+func (x *RegisterResponse) GetMasters() *MasterList {
+	if x != nil {
+		return x.Masters
+	}
+	return nil
+}
+
 type HeartbeatRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Worker    string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -850,18 +858,19 @@ type HeartbeatRequest struct {
 	// stands for all files.
 	AccessesLost []uint64 `protobuf:"varint,11,rep,packed,name=accesses_lost,json=accessesLost,proto3" json:"accesses_lost,omitempty"`
 	// The worker's start time, which distinguishes two processes with the same worker ID.
-	Started       int64         `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
-	Traffic       *Traffic      `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"`                                    // absent if the worker was idle
-	Problems      []string      `protobuf:"bytes,14,rep,name=problems,proto3" json:"problems,omitempty"`                                  // what is wrong with the worker, each with its remedy
-	SharesVersion uint64        `protobuf:"fixed64,15,opt,name=shares_version,json=sharesVersion,proto3" json:"shares_version,omitempty"` // the version of the worker's ShareTable
-	Shares        []*ShareUsage `protobuf:"bytes,16,rep,name=shares,proto3" json:"shares,omitempty"`
-	FilterVersion uint64        `protobuf:"varint,17,opt,name=filter_version,json=filterVersion,proto3" json:"filter_version,omitempty"` // the version of the worker's ReportFilter
-	Blocks        int64         `protobuf:"varint,18,opt,name=blocks,proto3" json:"blocks,omitempty"`                                    // as in WorkerInfo
-	Standing      *Standing     `protobuf:"bytes,19,opt,name=standing,proto3" json:"standing,omitempty"`
-	Empty         bool          `protobuf:"varint,20,opt,name=empty,proto3" json:"empty,omitempty"`      // the worker has no blocks and is fetching none
-	Handover      *Handover     `protobuf:"bytes,21,opt,name=handover,proto3" json:"handover,omitempty"` // only while the worker is being decommissioned
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Started        int64         `protobuf:"varint,12,opt,name=started,proto3" json:"started,omitempty"`
+	Traffic        *Traffic      `protobuf:"bytes,13,opt,name=traffic,proto3" json:"traffic,omitempty"`                                    // absent if the worker was idle
+	Problems       []string      `protobuf:"bytes,14,rep,name=problems,proto3" json:"problems,omitempty"`                                  // what is wrong with the worker, each with its remedy
+	SharesVersion  uint64        `protobuf:"fixed64,15,opt,name=shares_version,json=sharesVersion,proto3" json:"shares_version,omitempty"` // the version of the worker's ShareTable
+	Shares         []*ShareUsage `protobuf:"bytes,16,rep,name=shares,proto3" json:"shares,omitempty"`
+	FilterVersion  uint64        `protobuf:"varint,17,opt,name=filter_version,json=filterVersion,proto3" json:"filter_version,omitempty"` // the version of the worker's ReportFilter
+	Blocks         int64         `protobuf:"varint,18,opt,name=blocks,proto3" json:"blocks,omitempty"`                                    // as in WorkerInfo
+	Standing       *Standing     `protobuf:"bytes,19,opt,name=standing,proto3" json:"standing,omitempty"`
+	Empty          bool          `protobuf:"varint,20,opt,name=empty,proto3" json:"empty,omitempty"`                                          // the worker has no blocks and is fetching none
+	Handover       *Handover     `protobuf:"bytes,21,opt,name=handover,proto3" json:"handover,omitempty"`                                     // only while the worker is being decommissioned
+	MastersVersion uint64        `protobuf:"fixed64,22,opt,name=masters_version,json=mastersVersion,proto3" json:"masters_version,omitempty"` // the version of the worker's MasterList, or 0
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *HeartbeatRequest) Reset() {
@@ -1034,6 +1043,13 @@ func (x *HeartbeatRequest) GetHandover() *Handover {
 	return nil
 }
 
+func (x *HeartbeatRequest) GetMastersVersion() uint64 {
+	if x != nil {
+		return x.MastersVersion
+	}
+	return 0
+}
+
 // Traffic is what a worker has served since its previous heartbeat.
 type Traffic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1132,6 +1148,7 @@ type HeartbeatResponse struct {
 	Shares        *ShareTable      `protobuf:"bytes,11,opt,name=shares,proto3" json:"shares,omitempty"`                                  // absent if the worker has the current version
 	Filter        *ReportFilter    `protobuf:"bytes,12,opt,name=filter,proto3" json:"filter,omitempty"`                                  // likewise; takes effect before the commands
 	Members       *MembersSummary  `protobuf:"bytes,13,opt,name=members,proto3" json:"members,omitempty"`
+	Masters       *MasterList      `protobuf:"bytes,14,opt,name=masters,proto3" json:"masters,omitempty"` // absent if the worker has the current version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1253,6 +1270,13 @@ func (x *HeartbeatResponse) GetFilter() *ReportFilter {
 func (x *HeartbeatResponse) GetMembers() *MembersSummary {
 	if x != nil {
 		return x.Members
+	}
+	return nil
+}
+
+func (x *HeartbeatResponse) GetMasters() *MasterList {
+	if x != nil {
+		return x.Masters
 	}
 	return nil
 }
@@ -1867,14 +1891,15 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\v2\x16.forebay.v1.WorkerInfoR\x06worker\x12,\n" +
 	"\x05files\x18\x02 \x03(\v2\x16.forebay.v1.CachedFileR\x05files\x12\x12\n" +
 	"\x04last\x18\x03 \x01(\bR\x04last\x120\n" +
-	"\bstanding\x18\x04 \x01(\v2\x14.forebay.v1.StandingR\bstanding\"\xa1\x02\n" +
+	"\bstanding\x18\x04 \x01(\v2\x14.forebay.v1.StandingR\bstanding\"\xd3\x02\n" +
 	"\x10RegisterResponse\x12\x14\n" +
 	"\x05lease\x18\x01 \x01(\x04R\x05lease\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12(\n" +
 	"\x0fdecommissioning\x18\x03 \x01(\bR\x0fdecommissioning\x12.\n" +
 	"\x06shares\x18\x04 \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
 	"\x06filter\x18\x05 \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\x124\n" +
-	"\amembers\x18\x06 \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\"\xa1\x06\n" +
+	"\amembers\x18\x06 \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\x120\n" +
+	"\amasters\x18\a \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\xca\x06\n" +
 	"\x10HeartbeatRequest\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05lease\x18\x02 \x01(\x04R\x05lease\x12*\n" +
@@ -1896,7 +1921,8 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\x06blocks\x18\x12 \x01(\x03R\x06blocks\x120\n" +
 	"\bstanding\x18\x13 \x01(\v2\x14.forebay.v1.StandingR\bstanding\x12\x14\n" +
 	"\x05empty\x18\x14 \x01(\bR\x05empty\x120\n" +
-	"\bhandover\x18\x15 \x01(\v2\x14.forebay.v1.HandoverR\bhandover\"\xa7\x02\n" +
+	"\bhandover\x18\x15 \x01(\v2\x14.forebay.v1.HandoverR\bhandover\x12'\n" +
+	"\x0fmasters_version\x18\x16 \x01(\x06R\x0emastersVersion\"\xa7\x02\n" +
 	"\aTraffic\x12\x1f\n" +
 	"\vinterval_ns\x18\x01 \x01(\x03R\n" +
 	"intervalNs\x12\x1f\n" +
@@ -1911,7 +1937,7 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x19\n" +
 	"\bmount_id\x18\x02 \x01(\x04R\amountId\x12\x19\n" +
 	"\bufs_path\x18\x03 \x01(\tR\aufsPath\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\x97\x04\n" +
+	"\x05bytes\x18\x04 \x01(\x03R\x05bytes\"\xc9\x04\n" +
 	"\x11HeartbeatResponse\x12\x1a\n" +
 	"\bregister\x18\x01 \x01(\bR\bregister\x125\n" +
 	"\bcommands\x18\x02 \x03(\v2\x19.forebay.v1.WorkerCommandR\bcommands\x12\x17\n" +
@@ -1926,7 +1952,8 @@ const file_forebay_v1_blocks_proto_rawDesc = "" +
 	" \x01(\bR\fmoreCommands\x12.\n" +
 	"\x06shares\x18\v \x01(\v2\x16.forebay.v1.ShareTableR\x06shares\x120\n" +
 	"\x06filter\x18\f \x01(\v2\x18.forebay.v1.ReportFilterR\x06filter\x124\n" +
-	"\amembers\x18\r \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\"\x9a\x02\n" +
+	"\amembers\x18\r \x01(\v2\x1a.forebay.v1.MembersSummaryR\amembers\x120\n" +
+	"\amasters\x18\x0e \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\x9a\x02\n" +
 	"\n" +
 	"ShareTable\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x06R\aversion\x126\n" +
@@ -2033,12 +2060,13 @@ var file_forebay_v1_blocks_proto_goTypes = []any{
 	(*WorkerInfo)(nil),        // 23: forebay.v1.WorkerInfo
 	(*Cluster)(nil),           // 24: forebay.v1.Cluster
 	(*Error)(nil),             // 25: forebay.v1.Error
-	(*TierInfo)(nil),          // 26: forebay.v1.TierInfo
-	(*FileAccess)(nil),        // 27: forebay.v1.FileAccess
-	(*ShareUsage)(nil),        // 28: forebay.v1.ShareUsage
-	(*Handover)(nil),          // 29: forebay.v1.Handover
-	(*PreparedWrite)(nil),     // 30: forebay.v1.PreparedWrite
-	(*Mount)(nil),             // 31: forebay.v1.Mount
+	(*MasterList)(nil),        // 26: forebay.v1.MasterList
+	(*TierInfo)(nil),          // 27: forebay.v1.TierInfo
+	(*FileAccess)(nil),        // 28: forebay.v1.FileAccess
+	(*ShareUsage)(nil),        // 29: forebay.v1.ShareUsage
+	(*Handover)(nil),          // 30: forebay.v1.Handover
+	(*PreparedWrite)(nil),     // 31: forebay.v1.PreparedWrite
+	(*Mount)(nil),             // 32: forebay.v1.Mount
 }
 var file_forebay_v1_blocks_proto_depIdxs = []int32{
 	1,  // 0: forebay.v1.MembersSummary.standing:type_name -> forebay.v1.Standing
@@ -2056,42 +2084,44 @@ var file_forebay_v1_blocks_proto_depIdxs = []int32{
 	15, // 12: forebay.v1.RegisterResponse.shares:type_name -> forebay.v1.ShareTable
 	8,  // 13: forebay.v1.RegisterResponse.filter:type_name -> forebay.v1.ReportFilter
 	4,  // 14: forebay.v1.RegisterResponse.members:type_name -> forebay.v1.MembersSummary
-	26, // 15: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
-	9,  // 16: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
-	9,  // 17: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
-	17, // 18: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
-	27, // 19: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
-	13, // 20: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
-	28, // 21: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
-	1,  // 22: forebay.v1.HeartbeatRequest.standing:type_name -> forebay.v1.Standing
-	29, // 23: forebay.v1.HeartbeatRequest.handover:type_name -> forebay.v1.Handover
-	20, // 24: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
-	16, // 25: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
-	5,  // 26: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
-	15, // 27: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
-	8,  // 28: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
-	4,  // 29: forebay.v1.HeartbeatResponse.members:type_name -> forebay.v1.MembersSummary
-	22, // 30: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
-	0,  // 31: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
-	25, // 32: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
-	30, // 33: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
-	31, // 34: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
-	21, // 35: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
-	6,  // 36: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
-	10, // 37: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
-	12, // 38: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
-	18, // 39: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
-	2,  // 40: forebay.v1.Blocks.GetMembers:input_type -> forebay.v1.GetMembersRequest
-	7,  // 41: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
-	11, // 42: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
-	14, // 43: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
-	19, // 44: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
-	3,  // 45: forebay.v1.Blocks.GetMembers:output_type -> forebay.v1.Members
-	41, // [41:46] is the sub-list for method output_type
-	36, // [36:41] is the sub-list for method input_type
-	36, // [36:36] is the sub-list for extension type_name
-	36, // [36:36] is the sub-list for extension extendee
-	0,  // [0:36] is the sub-list for field type_name
+	26, // 15: forebay.v1.RegisterResponse.masters:type_name -> forebay.v1.MasterList
+	27, // 16: forebay.v1.HeartbeatRequest.tiers:type_name -> forebay.v1.TierInfo
+	9,  // 17: forebay.v1.HeartbeatRequest.added:type_name -> forebay.v1.CachedFile
+	9,  // 18: forebay.v1.HeartbeatRequest.removed:type_name -> forebay.v1.CachedFile
+	17, // 19: forebay.v1.HeartbeatRequest.persisted:type_name -> forebay.v1.PersistResult
+	28, // 20: forebay.v1.HeartbeatRequest.accessed:type_name -> forebay.v1.FileAccess
+	13, // 21: forebay.v1.HeartbeatRequest.traffic:type_name -> forebay.v1.Traffic
+	29, // 22: forebay.v1.HeartbeatRequest.shares:type_name -> forebay.v1.ShareUsage
+	1,  // 23: forebay.v1.HeartbeatRequest.standing:type_name -> forebay.v1.Standing
+	30, // 24: forebay.v1.HeartbeatRequest.handover:type_name -> forebay.v1.Handover
+	20, // 25: forebay.v1.Traffic.files:type_name -> forebay.v1.Traffic.File
+	16, // 26: forebay.v1.HeartbeatResponse.commands:type_name -> forebay.v1.WorkerCommand
+	5,  // 27: forebay.v1.HeartbeatResponse.position:type_name -> forebay.v1.HistoryPosition
+	15, // 28: forebay.v1.HeartbeatResponse.shares:type_name -> forebay.v1.ShareTable
+	8,  // 29: forebay.v1.HeartbeatResponse.filter:type_name -> forebay.v1.ReportFilter
+	4,  // 30: forebay.v1.HeartbeatResponse.members:type_name -> forebay.v1.MembersSummary
+	26, // 31: forebay.v1.HeartbeatResponse.masters:type_name -> forebay.v1.MasterList
+	22, // 32: forebay.v1.ShareTable.entries:type_name -> forebay.v1.ShareTable.Entry
+	0,  // 33: forebay.v1.WorkerCommand.action:type_name -> forebay.v1.WorkerCommand.Action
+	25, // 34: forebay.v1.PersistResult.error:type_name -> forebay.v1.Error
+	31, // 35: forebay.v1.PersistResult.prepared:type_name -> forebay.v1.PreparedWrite
+	32, // 36: forebay.v1.MountsResponse.mounts:type_name -> forebay.v1.Mount
+	21, // 37: forebay.v1.ShareTable.Entry.roots:type_name -> forebay.v1.ShareTable.Root
+	6,  // 38: forebay.v1.Blocks.Identify:input_type -> forebay.v1.IdentifyRequest
+	10, // 39: forebay.v1.Blocks.Register:input_type -> forebay.v1.RegisterRequest
+	12, // 40: forebay.v1.Blocks.Heartbeat:input_type -> forebay.v1.HeartbeatRequest
+	18, // 41: forebay.v1.Blocks.Mounts:input_type -> forebay.v1.MountsRequest
+	2,  // 42: forebay.v1.Blocks.GetMembers:input_type -> forebay.v1.GetMembersRequest
+	7,  // 43: forebay.v1.Blocks.Identify:output_type -> forebay.v1.IdentifyResponse
+	11, // 44: forebay.v1.Blocks.Register:output_type -> forebay.v1.RegisterResponse
+	14, // 45: forebay.v1.Blocks.Heartbeat:output_type -> forebay.v1.HeartbeatResponse
+	19, // 46: forebay.v1.Blocks.Mounts:output_type -> forebay.v1.MountsResponse
+	3,  // 47: forebay.v1.Blocks.GetMembers:output_type -> forebay.v1.Members
+	43, // [43:48] is the sub-list for method output_type
+	38, // [38:43] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_blocks_proto_init() }

@@ -434,6 +434,59 @@ func (x *Error) GetRetryAfterNs() int64 {
 	return 0
 }
 
+// MasterList has the addresses at which the masters serve clients and workers.
+type MasterList struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"fixed64,1,opt,name=version,proto3" json:"version,omitempty"`   // a non-zero hash of the addresses
+	Addresses     []string               `protobuf:"bytes,2,rep,name=addresses,proto3" json:"addresses,omitempty"` // the leader's is first
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MasterList) Reset() {
+	*x = MasterList{}
+	mi := &file_forebay_v1_common_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MasterList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MasterList) ProtoMessage() {}
+
+func (x *MasterList) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_common_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MasterList.ProtoReflect.Descriptor instead.
+func (*MasterList) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *MasterList) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *MasterList) GetAddresses() []string {
+	if x != nil {
+		return x.Addresses
+	}
+	return nil
+}
+
 // Identity is a dfs.Identity. In a request it names the user to act as, which only some roles may
 // choose. If it is empty, the request acts as the owner of its credential.
 type Identity struct {
@@ -448,7 +501,7 @@ type Identity struct {
 
 func (x *Identity) Reset() {
 	*x = Identity{}
-	mi := &file_forebay_v1_common_proto_msgTypes[1]
+	mi := &file_forebay_v1_common_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -460,7 +513,7 @@ func (x *Identity) String() string {
 func (*Identity) ProtoMessage() {}
 
 func (x *Identity) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[1]
+	mi := &file_forebay_v1_common_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -473,7 +526,7 @@ func (x *Identity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Identity.ProtoReflect.Descriptor instead.
 func (*Identity) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{1}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Identity) GetUser() string {
@@ -515,7 +568,7 @@ type Scope struct {
 
 func (x *Scope) Reset() {
 	*x = Scope{}
-	mi := &file_forebay_v1_common_proto_msgTypes[2]
+	mi := &file_forebay_v1_common_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -527,7 +580,7 @@ func (x *Scope) String() string {
 func (*Scope) ProtoMessage() {}
 
 func (x *Scope) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[2]
+	mi := &file_forebay_v1_common_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -540,7 +593,7 @@ func (x *Scope) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Scope.ProtoReflect.Descriptor instead.
 func (*Scope) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{2}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Scope) GetPath() string {
@@ -607,7 +660,7 @@ type FileStatus struct {
 
 func (x *FileStatus) Reset() {
 	*x = FileStatus{}
-	mi := &file_forebay_v1_common_proto_msgTypes[3]
+	mi := &file_forebay_v1_common_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -619,7 +672,7 @@ func (x *FileStatus) String() string {
 func (*FileStatus) ProtoMessage() {}
 
 func (x *FileStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[3]
+	mi := &file_forebay_v1_common_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -632,7 +685,7 @@ func (x *FileStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileStatus.ProtoReflect.Descriptor instead.
 func (*FileStatus) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{3}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FileStatus) GetId() uint64 {
@@ -907,7 +960,7 @@ type SnapshotEntry struct {
 
 func (x *SnapshotEntry) Reset() {
 	*x = SnapshotEntry{}
-	mi := &file_forebay_v1_common_proto_msgTypes[4]
+	mi := &file_forebay_v1_common_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -919,7 +972,7 @@ func (x *SnapshotEntry) String() string {
 func (*SnapshotEntry) ProtoMessage() {}
 
 func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[4]
+	mi := &file_forebay_v1_common_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -932,7 +985,7 @@ func (x *SnapshotEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotEntry.ProtoReflect.Descriptor instead.
 func (*SnapshotEntry) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{4}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SnapshotEntry) GetId() uint64 {
@@ -974,7 +1027,7 @@ type Unmappable struct {
 
 func (x *Unmappable) Reset() {
 	*x = Unmappable{}
-	mi := &file_forebay_v1_common_proto_msgTypes[5]
+	mi := &file_forebay_v1_common_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -986,7 +1039,7 @@ func (x *Unmappable) String() string {
 func (*Unmappable) ProtoMessage() {}
 
 func (x *Unmappable) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[5]
+	mi := &file_forebay_v1_common_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -999,7 +1052,7 @@ func (x *Unmappable) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Unmappable.ProtoReflect.Descriptor instead.
 func (*Unmappable) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{5}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Unmappable) GetCount() int64 {
@@ -1026,7 +1079,7 @@ type UnmappableEntry struct {
 
 func (x *UnmappableEntry) Reset() {
 	*x = UnmappableEntry{}
-	mi := &file_forebay_v1_common_proto_msgTypes[6]
+	mi := &file_forebay_v1_common_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1038,7 +1091,7 @@ func (x *UnmappableEntry) String() string {
 func (*UnmappableEntry) ProtoMessage() {}
 
 func (x *UnmappableEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[6]
+	mi := &file_forebay_v1_common_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1051,7 +1104,7 @@ func (x *UnmappableEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmappableEntry.ProtoReflect.Descriptor instead.
 func (*UnmappableEntry) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{6}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *UnmappableEntry) GetName() []byte {
@@ -1081,7 +1134,7 @@ type FileAccess struct {
 
 func (x *FileAccess) Reset() {
 	*x = FileAccess{}
-	mi := &file_forebay_v1_common_proto_msgTypes[7]
+	mi := &file_forebay_v1_common_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1093,7 +1146,7 @@ func (x *FileAccess) String() string {
 func (*FileAccess) ProtoMessage() {}
 
 func (x *FileAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[7]
+	mi := &file_forebay_v1_common_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1106,7 +1159,7 @@ func (x *FileAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileAccess.ProtoReflect.Descriptor instead.
 func (*FileAccess) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{7}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *FileAccess) GetInode() uint64 {
@@ -1152,7 +1205,7 @@ type Mount struct {
 
 func (x *Mount) Reset() {
 	*x = Mount{}
-	mi := &file_forebay_v1_common_proto_msgTypes[8]
+	mi := &file_forebay_v1_common_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1164,7 +1217,7 @@ func (x *Mount) String() string {
 func (*Mount) ProtoMessage() {}
 
 func (x *Mount) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[8]
+	mi := &file_forebay_v1_common_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1177,7 +1230,7 @@ func (x *Mount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Mount.ProtoReflect.Descriptor instead.
 func (*Mount) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{8}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Mount) GetId() uint64 {
@@ -1257,7 +1310,7 @@ type WorkerInfo struct {
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_forebay_v1_common_proto_msgTypes[9]
+	mi := &file_forebay_v1_common_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1269,7 +1322,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[9]
+	mi := &file_forebay_v1_common_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1282,7 +1335,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{9}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *WorkerInfo) GetId() string {
@@ -1381,7 +1434,7 @@ type TierInfo struct {
 
 func (x *TierInfo) Reset() {
 	*x = TierInfo{}
-	mi := &file_forebay_v1_common_proto_msgTypes[10]
+	mi := &file_forebay_v1_common_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1446,7 @@ func (x *TierInfo) String() string {
 func (*TierInfo) ProtoMessage() {}
 
 func (x *TierInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[10]
+	mi := &file_forebay_v1_common_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1459,7 @@ func (x *TierInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TierInfo.ProtoReflect.Descriptor instead.
 func (*TierInfo) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{10}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TierInfo) GetName() string {
@@ -1448,7 +1501,7 @@ type Cluster struct {
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_forebay_v1_common_proto_msgTypes[11]
+	mi := &file_forebay_v1_common_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1460,7 +1513,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[11]
+	mi := &file_forebay_v1_common_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1473,7 +1526,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{11}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Cluster) GetId() uint64 {
@@ -1499,7 +1552,7 @@ type GetDiagnosticsRequest struct {
 
 func (x *GetDiagnosticsRequest) Reset() {
 	*x = GetDiagnosticsRequest{}
-	mi := &file_forebay_v1_common_proto_msgTypes[12]
+	mi := &file_forebay_v1_common_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1511,7 +1564,7 @@ func (x *GetDiagnosticsRequest) String() string {
 func (*GetDiagnosticsRequest) ProtoMessage() {}
 
 func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[12]
+	mi := &file_forebay_v1_common_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1524,7 +1577,7 @@ func (x *GetDiagnosticsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDiagnosticsRequest.ProtoReflect.Descriptor instead.
 func (*GetDiagnosticsRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{12}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *GetDiagnosticsRequest) GetSettingsOnly() bool {
@@ -1547,7 +1600,7 @@ type Diagnostics struct {
 
 func (x *Diagnostics) Reset() {
 	*x = Diagnostics{}
-	mi := &file_forebay_v1_common_proto_msgTypes[13]
+	mi := &file_forebay_v1_common_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1559,7 +1612,7 @@ func (x *Diagnostics) String() string {
 func (*Diagnostics) ProtoMessage() {}
 
 func (x *Diagnostics) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[13]
+	mi := &file_forebay_v1_common_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1572,7 +1625,7 @@ func (x *Diagnostics) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diagnostics.ProtoReflect.Descriptor instead.
 func (*Diagnostics) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{13}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Diagnostics) GetSettings() []*Diagnostics_Setting {
@@ -1616,7 +1669,7 @@ type PreparedWrite struct {
 
 func (x *PreparedWrite) Reset() {
 	*x = PreparedWrite{}
-	mi := &file_forebay_v1_common_proto_msgTypes[14]
+	mi := &file_forebay_v1_common_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +1681,7 @@ func (x *PreparedWrite) String() string {
 func (*PreparedWrite) ProtoMessage() {}
 
 func (x *PreparedWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[14]
+	mi := &file_forebay_v1_common_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +1694,7 @@ func (x *PreparedWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreparedWrite.ProtoReflect.Descriptor instead.
 func (*PreparedWrite) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{14}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PreparedWrite) GetWorker() string {
@@ -1685,7 +1738,7 @@ type ShareUsage struct {
 
 func (x *ShareUsage) Reset() {
 	*x = ShareUsage{}
-	mi := &file_forebay_v1_common_proto_msgTypes[15]
+	mi := &file_forebay_v1_common_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1697,7 +1750,7 @@ func (x *ShareUsage) String() string {
 func (*ShareUsage) ProtoMessage() {}
 
 func (x *ShareUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[15]
+	mi := &file_forebay_v1_common_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1710,7 +1763,7 @@ func (x *ShareUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareUsage.ProtoReflect.Descriptor instead.
 func (*ShareUsage) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{15}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ShareUsage) GetId() uint64 {
@@ -1788,7 +1841,7 @@ type Handover struct {
 
 func (x *Handover) Reset() {
 	*x = Handover{}
-	mi := &file_forebay_v1_common_proto_msgTypes[16]
+	mi := &file_forebay_v1_common_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1800,7 +1853,7 @@ func (x *Handover) String() string {
 func (*Handover) ProtoMessage() {}
 
 func (x *Handover) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[16]
+	mi := &file_forebay_v1_common_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1813,7 +1866,7 @@ func (x *Handover) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Handover.ProtoReflect.Descriptor instead.
 func (*Handover) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{16}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Handover) GetDone() bool {
@@ -1849,7 +1902,7 @@ type Diagnostics_Setting struct {
 
 func (x *Diagnostics_Setting) Reset() {
 	*x = Diagnostics_Setting{}
-	mi := &file_forebay_v1_common_proto_msgTypes[19]
+	mi := &file_forebay_v1_common_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1914,7 @@ func (x *Diagnostics_Setting) String() string {
 func (*Diagnostics_Setting) ProtoMessage() {}
 
 func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_common_proto_msgTypes[19]
+	mi := &file_forebay_v1_common_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1927,7 @@ func (x *Diagnostics_Setting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diagnostics_Setting.ProtoReflect.Descriptor instead.
 func (*Diagnostics_Setting) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_common_proto_rawDescGZIP(), []int{13, 0}
+	return file_forebay_v1_common_proto_rawDescGZIP(), []int{14, 0}
 }
 
 func (x *Diagnostics_Setting) GetKey() string {
@@ -1917,7 +1970,11 @@ const file_forebay_v1_common_proto_rawDesc = "" +
 	"\x04path\x18\x03 \x01(\tR\x04path\x12\x16\n" +
 	"\x06detail\x18\x04 \x01(\tR\x06detail\x12\x16\n" +
 	"\x06leader\x18\x05 \x01(\tR\x06leader\x12$\n" +
-	"\x0eretry_after_ns\x18\x06 \x01(\x03R\fretryAfterNs\"y\n" +
+	"\x0eretry_after_ns\x18\x06 \x01(\x03R\fretryAfterNs\"D\n" +
+	"\n" +
+	"MasterList\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x06R\aversion\x12\x1c\n" +
+	"\taddresses\x18\x02 \x03(\tR\taddresses\"y\n" +
 	"\bIdentity\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\tR\x06groups\x12\x18\n" +
@@ -2132,7 +2189,7 @@ func file_forebay_v1_common_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_common_proto_enumTypes = make([]protoimpl.EnumInfo, 5)
-var file_forebay_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_forebay_v1_common_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_forebay_v1_common_proto_goTypes = []any{
 	(FileType)(0),                 // 0: forebay.v1.FileType
 	(ReadType)(0),                 // 1: forebay.v1.ReadType
@@ -2140,37 +2197,38 @@ var file_forebay_v1_common_proto_goTypes = []any{
 	(PersistState)(0),             // 3: forebay.v1.PersistState
 	(ErrorKind)(0),                // 4: forebay.v1.ErrorKind
 	(*Error)(nil),                 // 5: forebay.v1.Error
-	(*Identity)(nil),              // 6: forebay.v1.Identity
-	(*Scope)(nil),                 // 7: forebay.v1.Scope
-	(*FileStatus)(nil),            // 8: forebay.v1.FileStatus
-	(*SnapshotEntry)(nil),         // 9: forebay.v1.SnapshotEntry
-	(*Unmappable)(nil),            // 10: forebay.v1.Unmappable
-	(*UnmappableEntry)(nil),       // 11: forebay.v1.UnmappableEntry
-	(*FileAccess)(nil),            // 12: forebay.v1.FileAccess
-	(*Mount)(nil),                 // 13: forebay.v1.Mount
-	(*WorkerInfo)(nil),            // 14: forebay.v1.WorkerInfo
-	(*TierInfo)(nil),              // 15: forebay.v1.TierInfo
-	(*Cluster)(nil),               // 16: forebay.v1.Cluster
-	(*GetDiagnosticsRequest)(nil), // 17: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),           // 18: forebay.v1.Diagnostics
-	(*PreparedWrite)(nil),         // 19: forebay.v1.PreparedWrite
-	(*ShareUsage)(nil),            // 20: forebay.v1.ShareUsage
-	(*Handover)(nil),              // 21: forebay.v1.Handover
-	nil,                           // 22: forebay.v1.FileStatus.XattrEntry
-	nil,                           // 23: forebay.v1.Mount.OptionsEntry
-	(*Diagnostics_Setting)(nil),   // 24: forebay.v1.Diagnostics.Setting
+	(*MasterList)(nil),            // 6: forebay.v1.MasterList
+	(*Identity)(nil),              // 7: forebay.v1.Identity
+	(*Scope)(nil),                 // 8: forebay.v1.Scope
+	(*FileStatus)(nil),            // 9: forebay.v1.FileStatus
+	(*SnapshotEntry)(nil),         // 10: forebay.v1.SnapshotEntry
+	(*Unmappable)(nil),            // 11: forebay.v1.Unmappable
+	(*UnmappableEntry)(nil),       // 12: forebay.v1.UnmappableEntry
+	(*FileAccess)(nil),            // 13: forebay.v1.FileAccess
+	(*Mount)(nil),                 // 14: forebay.v1.Mount
+	(*WorkerInfo)(nil),            // 15: forebay.v1.WorkerInfo
+	(*TierInfo)(nil),              // 16: forebay.v1.TierInfo
+	(*Cluster)(nil),               // 17: forebay.v1.Cluster
+	(*GetDiagnosticsRequest)(nil), // 18: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),           // 19: forebay.v1.Diagnostics
+	(*PreparedWrite)(nil),         // 20: forebay.v1.PreparedWrite
+	(*ShareUsage)(nil),            // 21: forebay.v1.ShareUsage
+	(*Handover)(nil),              // 22: forebay.v1.Handover
+	nil,                           // 23: forebay.v1.FileStatus.XattrEntry
+	nil,                           // 24: forebay.v1.Mount.OptionsEntry
+	(*Diagnostics_Setting)(nil),   // 25: forebay.v1.Diagnostics.Setting
 }
 var file_forebay_v1_common_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.Error.kind:type_name -> forebay.v1.ErrorKind
-	7,  // 1: forebay.v1.Identity.scope:type_name -> forebay.v1.Scope
+	8,  // 1: forebay.v1.Identity.scope:type_name -> forebay.v1.Scope
 	0,  // 2: forebay.v1.FileStatus.type:type_name -> forebay.v1.FileType
 	3,  // 3: forebay.v1.FileStatus.persist:type_name -> forebay.v1.PersistState
-	22, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
-	9,  // 5: forebay.v1.FileStatus.snapshot:type_name -> forebay.v1.SnapshotEntry
-	11, // 6: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
-	23, // 7: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
-	15, // 8: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
-	24, // 9: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
+	23, // 4: forebay.v1.FileStatus.xattr:type_name -> forebay.v1.FileStatus.XattrEntry
+	10, // 5: forebay.v1.FileStatus.snapshot:type_name -> forebay.v1.SnapshotEntry
+	12, // 6: forebay.v1.Unmappable.entries:type_name -> forebay.v1.UnmappableEntry
+	24, // 7: forebay.v1.Mount.options:type_name -> forebay.v1.Mount.OptionsEntry
+	16, // 8: forebay.v1.WorkerInfo.tiers:type_name -> forebay.v1.TierInfo
+	25, // 9: forebay.v1.Diagnostics.settings:type_name -> forebay.v1.Diagnostics.Setting
 	10, // [10:10] is the sub-list for method output_type
 	10, // [10:10] is the sub-list for method input_type
 	10, // [10:10] is the sub-list for extension type_name
@@ -2189,7 +2247,7 @@ func file_forebay_v1_common_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_common_proto_rawDesc), len(file_forebay_v1_common_proto_rawDesc)),
 			NumEnums:      5,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -137,7 +137,7 @@ type JobAction int32
 const (
 	JobAction_JOB_WORK   JobAction = 0 // process every file in the range
 	JobAction_JOB_LIST   JobAction = 1 // continue the directory walk and divide it into tasks
-	JobAction_JOB_FINISH JobAction = 2 // the final step of a move or a removal, or of a migration's pass
+	JobAction_JOB_FINISH JobAction = 2 // the final step of a load, a move or a removal, or of a migration's pass
 	JobAction_JOB_PRUNE  JobAction = 3 // the final step of a copy: remove extra entries from the target
 )
 

@@ -178,6 +178,94 @@ func (Purpose) EnumDescriptor() ([]byte, []int) {
 	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{2}
 }
 
+type AnnounceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Member        string                 `protobuf:"bytes,1,opt,name=member,proto3" json:"member,omitempty"`
+	Address       string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnounceRequest) Reset() {
+	*x = AnnounceRequest{}
+	mi := &file_forebay_v1_metadata_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnounceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnounceRequest) ProtoMessage() {}
+
+func (x *AnnounceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_metadata_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnounceRequest.ProtoReflect.Descriptor instead.
+func (*AnnounceRequest) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *AnnounceRequest) GetMember() string {
+	if x != nil {
+		return x.Member
+	}
+	return ""
+}
+
+func (x *AnnounceRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type AnnounceResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AnnounceResponse) Reset() {
+	*x = AnnounceResponse{}
+	mi := &file_forebay_v1_metadata_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AnnounceResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AnnounceResponse) ProtoMessage() {}
+
+func (x *AnnounceResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_metadata_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AnnounceResponse.ProtoReflect.Descriptor instead.
+func (*AnnounceResponse) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{1}
+}
+
 type ReadIndexRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The reads that the follower is about to serve from under-store mounts. Only the leader knows
@@ -189,7 +277,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[0]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -201,7 +289,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[0]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -214,7 +302,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{0}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ReadIndexRequest) GetQueries() []*FreshnessQuery {
@@ -235,7 +323,7 @@ type FreshnessQuery struct {
 
 func (x *FreshnessQuery) Reset() {
 	*x = FreshnessQuery{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[1]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -247,7 +335,7 @@ func (x *FreshnessQuery) String() string {
 func (*FreshnessQuery) ProtoMessage() {}
 
 func (x *FreshnessQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[1]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -260,7 +348,7 @@ func (x *FreshnessQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreshnessQuery.ProtoReflect.Descriptor instead.
 func (*FreshnessQuery) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{1}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *FreshnessQuery) GetPath() string {
@@ -294,7 +382,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[2]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -306,7 +394,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[2]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -319,7 +407,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{2}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -351,7 +439,7 @@ type CallbackRequest struct {
 
 func (x *CallbackRequest) Reset() {
 	*x = CallbackRequest{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[3]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -363,7 +451,7 @@ func (x *CallbackRequest) String() string {
 func (*CallbackRequest) ProtoMessage() {}
 
 func (x *CallbackRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[3]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -376,7 +464,7 @@ func (x *CallbackRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallbackRequest.ProtoReflect.Descriptor instead.
 func (*CallbackRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{3}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *CallbackRequest) GetSession() uint64 {
@@ -439,7 +527,7 @@ type CallbackResponse struct {
 
 func (x *CallbackResponse) Reset() {
 	*x = CallbackResponse{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[4]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -451,7 +539,7 @@ func (x *CallbackResponse) String() string {
 func (*CallbackResponse) ProtoMessage() {}
 
 func (x *CallbackResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[4]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -464,7 +552,7 @@ func (x *CallbackResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallbackResponse.ProtoReflect.Descriptor instead.
 func (*CallbackResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{4}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *CallbackResponse) GetStreamId() uint64 {
@@ -561,14 +649,15 @@ type OperationBatch struct {
 	// If set, the client resends an operation in a unary call after DEADLINE_EXCEEDED. The master
 	// returns that error early for operations that would delay the batch by waiting for a slow under
 	// store.
-	ResendsSlow   bool `protobuf:"varint,11,opt,name=resends_slow,json=resendsSlow,proto3" json:"resends_slow,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ResendsSlow    bool   `protobuf:"varint,11,opt,name=resends_slow,json=resendsSlow,proto3" json:"resends_slow,omitempty"`
+	MastersVersion uint64 `protobuf:"fixed64,12,opt,name=masters_version,json=mastersVersion,proto3" json:"masters_version,omitempty"` // the version of the client's MasterList, or 0
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *OperationBatch) Reset() {
 	*x = OperationBatch{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[5]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -580,7 +669,7 @@ func (x *OperationBatch) String() string {
 func (*OperationBatch) ProtoMessage() {}
 
 func (x *OperationBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[5]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -593,7 +682,7 @@ func (x *OperationBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OperationBatch.ProtoReflect.Descriptor instead.
 func (*OperationBatch) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{5}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OperationBatch) GetBatchId() uint64 {
@@ -673,6 +762,13 @@ func (x *OperationBatch) GetResendsSlow() bool {
 	return false
 }
 
+func (x *OperationBatch) GetMastersVersion() uint64 {
+	if x != nil {
+		return x.MastersVersion
+	}
+	return 0
+}
+
 type ResultBatch struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	BatchId uint64                 `protobuf:"varint,1,opt,name=batch_id,json=batchId,proto3" json:"batch_id,omitempty"`
@@ -684,14 +780,15 @@ type ResultBatch struct {
 	Cluster        *Cluster `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`                             // absent if the batch was rejected
 	BlockTokens    bool     `protobuf:"varint,6,opt,name=block_tokens,json=blockTokens,proto3" json:"block_tokens,omitempty"` // the workers require block tokens
 	// How long the batch waited for admission. Clients send fewer requests while this is long.
-	QueueDelayNs  int64 `protobuf:"varint,7,opt,name=queue_delay_ns,json=queueDelayNs,proto3" json:"queue_delay_ns,omitempty"`
+	QueueDelayNs  int64       `protobuf:"varint,7,opt,name=queue_delay_ns,json=queueDelayNs,proto3" json:"queue_delay_ns,omitempty"`
+	Masters       *MasterList `protobuf:"bytes,8,opt,name=masters,proto3" json:"masters,omitempty"` // absent if the client has the current version, and from a follower
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ResultBatch) Reset() {
 	*x = ResultBatch{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[6]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -703,7 +800,7 @@ func (x *ResultBatch) String() string {
 func (*ResultBatch) ProtoMessage() {}
 
 func (x *ResultBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[6]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -716,7 +813,7 @@ func (x *ResultBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResultBatch.ProtoReflect.Descriptor instead.
 func (*ResultBatch) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{6}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ResultBatch) GetBatchId() uint64 {
@@ -766,6 +863,13 @@ func (x *ResultBatch) GetQueueDelayNs() int64 {
 		return x.QueueDelayNs
 	}
 	return 0
+}
+
+func (x *ResultBatch) GetMasters() *MasterList {
+	if x != nil {
+		return x.Masters
+	}
+	return nil
 }
 
 // Operation is one request to the namespace. docs/guide/adding-an-operation.md describes how to add
@@ -831,7 +935,7 @@ type Operation struct {
 
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[7]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -843,7 +947,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[7]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -856,7 +960,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{7}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Operation) GetSequence() uint64 {
@@ -1619,6 +1723,8 @@ type Result struct {
 	Properties       []byte      `protobuf:"bytes,40,opt,name=properties,proto3" json:"properties,omitempty"`
 	AccessesAccepted int64       `protobuf:"varint,27,opt,name=accesses_accepted,json=accessesAccepted,proto3" json:"accesses_accepted,omitempty"` // for NoteAccess
 	LockDelegated    bool        `protobuf:"varint,28,opt,name=lock_delegated,json=lockDelegated,proto3" json:"lock_delegated,omitempty"`          // for LockFile
+	LocksGone        bool        `protobuf:"varint,54,opt,name=locks_gone,json=locksGone,proto3" json:"locks_gone,omitempty"`                      // for LockFile with held: the client has no locks on the file
+	Reclaimed        []uint64    `protobuf:"varint,55,rep,packed,name=reclaimed,proto3" json:"reclaimed,omitempty"`                                // for LockFile with reclaim: the files whose locks the client has
 	MoreRecords      bool        `protobuf:"varint,29,opt,name=more_records,json=moreRecords,proto3" json:"more_records,omitempty"`                // another page of records follows
 	NextQuotaInode   uint64      `protobuf:"varint,30,opt,name=next_quota_inode,json=nextQuotaInode,proto3" json:"next_quota_inode,omitempty"`     // where the next page of quotas starts; 0 after the last
 	CacheLease       *CacheLease `protobuf:"bytes,53,opt,name=cache_lease,json=cacheLease,proto3" json:"cache_lease,omitempty"`                    // for a GetStatus or ListStatus with a stream_id, even with NOT_FOUND
@@ -1634,7 +1740,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[8]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1752,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[8]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1765,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{8}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Result) GetError() *Error {
@@ -1858,6 +1964,20 @@ func (x *Result) GetLockDelegated() bool {
 	return false
 }
 
+func (x *Result) GetLocksGone() bool {
+	if x != nil {
+		return x.LocksGone
+	}
+	return false
+}
+
+func (x *Result) GetReclaimed() []uint64 {
+	if x != nil {
+		return x.Reclaimed
+	}
+	return nil
+}
+
 func (x *Result) GetMoreRecords() bool {
 	if x != nil {
 		return x.MoreRecords
@@ -1920,7 +2040,7 @@ type ListSnapshots struct {
 
 func (x *ListSnapshots) Reset() {
 	*x = ListSnapshots{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[9]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1932,7 +2052,7 @@ func (x *ListSnapshots) String() string {
 func (*ListSnapshots) ProtoMessage() {}
 
 func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[9]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1945,7 +2065,7 @@ func (x *ListSnapshots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshots.ProtoReflect.Descriptor instead.
 func (*ListSnapshots) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{9}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListSnapshots) GetPath() string {
@@ -1987,7 +2107,7 @@ type AddSnapshot struct {
 
 func (x *AddSnapshot) Reset() {
 	*x = AddSnapshot{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[10]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2119,7 @@ func (x *AddSnapshot) String() string {
 func (*AddSnapshot) ProtoMessage() {}
 
 func (x *AddSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[10]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2132,7 @@ func (x *AddSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddSnapshot.ProtoReflect.Descriptor instead.
 func (*AddSnapshot) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{10}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *AddSnapshot) GetSnapshot() *DatasetSnapshot {
@@ -2036,7 +2156,7 @@ type SetSnapshotAccess struct {
 
 func (x *SetSnapshotAccess) Reset() {
 	*x = SetSnapshotAccess{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[11]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2168,7 @@ func (x *SetSnapshotAccess) String() string {
 func (*SetSnapshotAccess) ProtoMessage() {}
 
 func (x *SetSnapshotAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[11]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2181,7 @@ func (x *SetSnapshotAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSnapshotAccess.ProtoReflect.Descriptor instead.
 func (*SetSnapshotAccess) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{11}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *SetSnapshotAccess) GetPath() string {
@@ -2112,7 +2232,7 @@ type RemoveSnapshot struct {
 
 func (x *RemoveSnapshot) Reset() {
 	*x = RemoveSnapshot{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[12]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2124,7 +2244,7 @@ func (x *RemoveSnapshot) String() string {
 func (*RemoveSnapshot) ProtoMessage() {}
 
 func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[12]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2137,7 +2257,7 @@ func (x *RemoveSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveSnapshot.ProtoReflect.Descriptor instead.
 func (*RemoveSnapshot) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{12}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *RemoveSnapshot) GetPath() string {
@@ -2183,7 +2303,7 @@ type SnapshotFiles struct {
 
 func (x *SnapshotFiles) Reset() {
 	*x = SnapshotFiles{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[13]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2195,7 +2315,7 @@ func (x *SnapshotFiles) String() string {
 func (*SnapshotFiles) ProtoMessage() {}
 
 func (x *SnapshotFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[13]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2208,7 +2328,7 @@ func (x *SnapshotFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotFiles.ProtoReflect.Descriptor instead.
 func (*SnapshotFiles) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{13}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *SnapshotFiles) GetDirectory() string {
@@ -2259,7 +2379,7 @@ type PinSnapshot struct {
 
 func (x *PinSnapshot) Reset() {
 	*x = PinSnapshot{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[14]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2391,7 @@ func (x *PinSnapshot) String() string {
 func (*PinSnapshot) ProtoMessage() {}
 
 func (x *PinSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[14]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2404,7 @@ func (x *PinSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PinSnapshot.ProtoReflect.Descriptor instead.
 func (*PinSnapshot) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{14}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PinSnapshot) GetIn() *SnapshotFiles {
@@ -2319,7 +2439,7 @@ type FreeSnapshot struct {
 
 func (x *FreeSnapshot) Reset() {
 	*x = FreeSnapshot{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[15]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2451,7 @@ func (x *FreeSnapshot) String() string {
 func (*FreeSnapshot) ProtoMessage() {}
 
 func (x *FreeSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[15]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,7 +2464,7 @@ func (x *FreeSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeSnapshot.ProtoReflect.Descriptor instead.
 func (*FreeSnapshot) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{15}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FreeSnapshot) GetIn() *SnapshotFiles {
@@ -2371,7 +2491,7 @@ type LocateFiles struct {
 
 func (x *LocateFiles) Reset() {
 	*x = LocateFiles{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[16]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2383,7 +2503,7 @@ func (x *LocateFiles) String() string {
 func (*LocateFiles) ProtoMessage() {}
 
 func (x *LocateFiles) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[16]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2396,7 +2516,7 @@ func (x *LocateFiles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateFiles.ProtoReflect.Descriptor instead.
 func (*LocateFiles) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{16}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LocateFiles) GetFiles() []*FileRef {
@@ -2421,7 +2541,7 @@ type Resolved struct {
 
 func (x *Resolved) Reset() {
 	*x = Resolved{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[17]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2433,7 +2553,7 @@ func (x *Resolved) String() string {
 func (*Resolved) ProtoMessage() {}
 
 func (x *Resolved) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[17]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2446,7 +2566,7 @@ func (x *Resolved) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Resolved.ProtoReflect.Descriptor instead.
 func (*Resolved) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{17}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Resolved) GetPath() string {
@@ -2487,7 +2607,7 @@ type Route struct {
 
 func (x *Route) Reset() {
 	*x = Route{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[18]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2499,7 +2619,7 @@ func (x *Route) String() string {
 func (*Route) ProtoMessage() {}
 
 func (x *Route) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[18]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2512,7 +2632,7 @@ func (x *Route) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Route.ProtoReflect.Descriptor instead.
 func (*Route) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{18}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Route) GetFile() *FileRef {
@@ -2554,7 +2674,7 @@ type BlockRoute struct {
 
 func (x *BlockRoute) Reset() {
 	*x = BlockRoute{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[19]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2566,7 +2686,7 @@ func (x *BlockRoute) String() string {
 func (*BlockRoute) ProtoMessage() {}
 
 func (x *BlockRoute) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[19]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2579,7 +2699,7 @@ func (x *BlockRoute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockRoute.ProtoReflect.Descriptor instead.
 func (*BlockRoute) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{19}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BlockRoute) GetIndex() uint32 {
@@ -2616,7 +2736,7 @@ type RouteRead struct {
 
 func (x *RouteRead) Reset() {
 	*x = RouteRead{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[20]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2628,7 +2748,7 @@ func (x *RouteRead) String() string {
 func (*RouteRead) ProtoMessage() {}
 
 func (x *RouteRead) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[20]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2641,7 +2761,7 @@ func (x *RouteRead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteRead.ProtoReflect.Descriptor instead.
 func (*RouteRead) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{20}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RouteRead) GetFile() *FileRef {
@@ -2680,7 +2800,7 @@ type RouteWrite struct {
 
 func (x *RouteWrite) Reset() {
 	*x = RouteWrite{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[21]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2692,7 +2812,7 @@ func (x *RouteWrite) String() string {
 func (*RouteWrite) ProtoMessage() {}
 
 func (x *RouteWrite) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[21]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2705,7 +2825,7 @@ func (x *RouteWrite) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteWrite.ProtoReflect.Descriptor instead.
 func (*RouteWrite) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{21}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RouteWrite) GetInode() uint64 {
@@ -2757,7 +2877,7 @@ type RenewTokens struct {
 
 func (x *RenewTokens) Reset() {
 	*x = RenewTokens{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[22]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2769,7 +2889,7 @@ func (x *RenewTokens) String() string {
 func (*RenewTokens) ProtoMessage() {}
 
 func (x *RenewTokens) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[22]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2782,7 +2902,7 @@ func (x *RenewTokens) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewTokens.ProtoReflect.Descriptor instead.
 func (*RenewTokens) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{22}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RenewTokens) GetReads() []*FileRef {
@@ -2809,7 +2929,7 @@ type Record struct {
 
 func (x *Record) Reset() {
 	*x = Record{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[23]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +2941,7 @@ func (x *Record) String() string {
 func (*Record) ProtoMessage() {}
 
 func (x *Record) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[23]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +2954,7 @@ func (x *Record) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Record.ProtoReflect.Descriptor instead.
 func (*Record) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{23}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Record) GetKey() []byte {
@@ -2863,7 +2983,7 @@ type PutRecord struct {
 
 func (x *PutRecord) Reset() {
 	*x = PutRecord{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[24]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2875,7 +2995,7 @@ func (x *PutRecord) String() string {
 func (*PutRecord) ProtoMessage() {}
 
 func (x *PutRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[24]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2888,7 +3008,7 @@ func (x *PutRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecord.ProtoReflect.Descriptor instead.
 func (*PutRecord) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{24}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PutRecord) GetKind() RecordKind {
@@ -2925,7 +3045,7 @@ type ListRecords struct {
 
 func (x *ListRecords) Reset() {
 	*x = ListRecords{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[25]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3057,7 @@ func (x *ListRecords) String() string {
 func (*ListRecords) ProtoMessage() {}
 
 func (x *ListRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[25]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3070,7 @@ func (x *ListRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRecords.ProtoReflect.Descriptor instead.
 func (*ListRecords) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{25}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListRecords) GetKind() RecordKind {
@@ -2990,7 +3110,7 @@ type CreateCredential struct {
 
 func (x *CreateCredential) Reset() {
 	*x = CreateCredential{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[26]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3002,7 +3122,7 @@ func (x *CreateCredential) String() string {
 func (*CreateCredential) ProtoMessage() {}
 
 func (x *CreateCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[26]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3015,7 +3135,7 @@ func (x *CreateCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateCredential.ProtoReflect.Descriptor instead.
 func (*CreateCredential) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{26}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateCredential) GetKind() string {
@@ -3071,7 +3191,7 @@ type RevokeCredential struct {
 
 func (x *RevokeCredential) Reset() {
 	*x = RevokeCredential{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[27]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3203,7 @@ func (x *RevokeCredential) String() string {
 func (*RevokeCredential) ProtoMessage() {}
 
 func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[27]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3216,7 @@ func (x *RevokeCredential) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeCredential.ProtoReflect.Descriptor instead.
 func (*RevokeCredential) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{27}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RevokeCredential) GetKey() string {
@@ -3118,7 +3238,7 @@ type ListCredentials struct {
 
 func (x *ListCredentials) Reset() {
 	*x = ListCredentials{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[28]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3130,7 +3250,7 @@ func (x *ListCredentials) String() string {
 func (*ListCredentials) ProtoMessage() {}
 
 func (x *ListCredentials) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[28]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3143,7 +3263,7 @@ func (x *ListCredentials) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListCredentials.ProtoReflect.Descriptor instead.
 func (*ListCredentials) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{28}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListCredentials) GetPrefix() []byte {
@@ -3188,7 +3308,7 @@ type Usage struct {
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[29]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3200,7 +3320,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[29]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3213,7 +3333,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{29}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Usage) GetPath() string {
@@ -3324,7 +3444,7 @@ type GetUsage struct {
 
 func (x *GetUsage) Reset() {
 	*x = GetUsage{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[30]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3336,7 +3456,7 @@ func (x *GetUsage) String() string {
 func (*GetUsage) ProtoMessage() {}
 
 func (x *GetUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[30]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3349,7 +3469,7 @@ func (x *GetUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsage.ProtoReflect.Descriptor instead.
 func (*GetUsage) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{30}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GetUsage) GetPath() string {
@@ -3370,7 +3490,7 @@ type ListQuotas struct {
 
 func (x *ListQuotas) Reset() {
 	*x = ListQuotas{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[31]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3382,7 +3502,7 @@ func (x *ListQuotas) String() string {
 func (*ListQuotas) ProtoMessage() {}
 
 func (x *ListQuotas) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[31]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3395,7 +3515,7 @@ func (x *ListQuotas) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQuotas.ProtoReflect.Descriptor instead.
 func (*ListQuotas) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{31}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ListQuotas) GetFrom() uint64 {
@@ -3417,7 +3537,7 @@ type SetQuota struct {
 
 func (x *SetQuota) Reset() {
 	*x = SetQuota{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[32]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3429,7 +3549,7 @@ func (x *SetQuota) String() string {
 func (*SetQuota) ProtoMessage() {}
 
 func (x *SetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[32]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3442,7 +3562,7 @@ func (x *SetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQuota.ProtoReflect.Descriptor instead.
 func (*SetQuota) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{32}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetQuota) GetPath() string {
@@ -3479,7 +3599,7 @@ type Share struct {
 
 func (x *Share) Reset() {
 	*x = Share{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[33]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3491,7 +3611,7 @@ func (x *Share) String() string {
 func (*Share) ProtoMessage() {}
 
 func (x *Share) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[33]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3504,7 +3624,7 @@ func (x *Share) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Share.ProtoReflect.Descriptor instead.
 func (*Share) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{33}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Share) GetPath() string {
@@ -3545,7 +3665,7 @@ type ListShares struct {
 
 func (x *ListShares) Reset() {
 	*x = ListShares{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[34]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3557,7 +3677,7 @@ func (x *ListShares) String() string {
 func (*ListShares) ProtoMessage() {}
 
 func (x *ListShares) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[34]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3570,7 +3690,7 @@ func (x *ListShares) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShares.ProtoReflect.Descriptor instead.
 func (*ListShares) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{34}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{36}
 }
 
 // SetShare sets the limits that are present, in steps of 0.01. 0 removes a limit.
@@ -3585,7 +3705,7 @@ type SetShare struct {
 
 func (x *SetShare) Reset() {
 	*x = SetShare{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[35]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3597,7 +3717,7 @@ func (x *SetShare) String() string {
 func (*SetShare) ProtoMessage() {}
 
 func (x *SetShare) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[35]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3610,7 +3730,7 @@ func (x *SetShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShare.ProtoReflect.Descriptor instead.
 func (*SetShare) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{35}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SetShare) GetPath() string {
@@ -3645,7 +3765,7 @@ type DirectoryTime struct {
 
 func (x *DirectoryTime) Reset() {
 	*x = DirectoryTime{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[36]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3657,7 +3777,7 @@ func (x *DirectoryTime) String() string {
 func (*DirectoryTime) ProtoMessage() {}
 
 func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[36]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3670,7 +3790,7 @@ func (x *DirectoryTime) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirectoryTime.ProtoReflect.Descriptor instead.
 func (*DirectoryTime) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{36}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DirectoryTime) GetInode() uint64 {
@@ -3722,7 +3842,7 @@ type GetStatus struct {
 
 func (x *GetStatus) Reset() {
 	*x = GetStatus{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[37]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3734,7 +3854,7 @@ func (x *GetStatus) String() string {
 func (*GetStatus) ProtoMessage() {}
 
 func (x *GetStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[37]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3747,7 +3867,7 @@ func (x *GetStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatus.ProtoReflect.Descriptor instead.
 func (*GetStatus) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{37}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GetStatus) GetPath() string {
@@ -3877,7 +3997,7 @@ type CacheLease struct {
 
 func (x *CacheLease) Reset() {
 	*x = CacheLease{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[38]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3889,7 +4009,7 @@ func (x *CacheLease) String() string {
 func (*CacheLease) ProtoMessage() {}
 
 func (x *CacheLease) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[38]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3902,7 +4022,7 @@ func (x *CacheLease) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CacheLease.ProtoReflect.Descriptor instead.
 func (*CacheLease) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{38}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CacheLease) GetStatusNs() int64 {
@@ -3970,7 +4090,7 @@ type ListStatus struct {
 
 func (x *ListStatus) Reset() {
 	*x = ListStatus{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[39]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3982,7 +4102,7 @@ func (x *ListStatus) String() string {
 func (*ListStatus) ProtoMessage() {}
 
 func (x *ListStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[39]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3995,7 +4115,7 @@ func (x *ListStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListStatus.ProtoReflect.Descriptor instead.
 func (*ListStatus) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{39}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListStatus) GetPath() string {
@@ -4097,7 +4217,7 @@ type NoteAccess struct {
 
 func (x *NoteAccess) Reset() {
 	*x = NoteAccess{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[40]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4109,7 +4229,7 @@ func (x *NoteAccess) String() string {
 func (*NoteAccess) ProtoMessage() {}
 
 func (x *NoteAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[40]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4122,7 +4242,7 @@ func (x *NoteAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NoteAccess.ProtoReflect.Descriptor instead.
 func (*NoteAccess) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{40}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *NoteAccess) GetFiles() []*FileAccess {
@@ -4156,7 +4276,7 @@ type LocateBlocks struct {
 
 func (x *LocateBlocks) Reset() {
 	*x = LocateBlocks{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[41]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4288,7 @@ func (x *LocateBlocks) String() string {
 func (*LocateBlocks) ProtoMessage() {}
 
 func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[41]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4301,7 @@ func (x *LocateBlocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateBlocks.ProtoReflect.Descriptor instead.
 func (*LocateBlocks) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{41}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LocateBlocks) GetPath() string {
@@ -4244,7 +4364,7 @@ type BlockLocations struct {
 
 func (x *BlockLocations) Reset() {
 	*x = BlockLocations{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[42]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4376,7 @@ func (x *BlockLocations) String() string {
 func (*BlockLocations) ProtoMessage() {}
 
 func (x *BlockLocations) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[42]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4389,7 @@ func (x *BlockLocations) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BlockLocations.ProtoReflect.Descriptor instead.
 func (*BlockLocations) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{42}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *BlockLocations) GetIndex() uint32 {
@@ -4301,7 +4421,7 @@ type ListMounts struct {
 
 func (x *ListMounts) Reset() {
 	*x = ListMounts{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[43]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4313,7 +4433,7 @@ func (x *ListMounts) String() string {
 func (*ListMounts) ProtoMessage() {}
 
 func (x *ListMounts) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[43]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4326,7 +4446,7 @@ func (x *ListMounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMounts.ProtoReflect.Descriptor instead.
 func (*ListMounts) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{43}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{45}
 }
 
 type ListWorkers struct {
@@ -4339,7 +4459,7 @@ type ListWorkers struct {
 
 func (x *ListWorkers) Reset() {
 	*x = ListWorkers{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[44]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4351,7 +4471,7 @@ func (x *ListWorkers) String() string {
 func (*ListWorkers) ProtoMessage() {}
 
 func (x *ListWorkers) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[44]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4364,7 +4484,7 @@ func (x *ListWorkers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkers.ProtoReflect.Descriptor instead.
 func (*ListWorkers) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{44}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListWorkers) GetKnownVersion() uint64 {
@@ -4393,7 +4513,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[45]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4525,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[45]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4538,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{45}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Placement) GetWorkers() []*PlacedWorker {
@@ -4449,7 +4569,7 @@ type PlacedWorker struct {
 
 func (x *PlacedWorker) Reset() {
 	*x = PlacedWorker{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[46]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4461,7 +4581,7 @@ func (x *PlacedWorker) String() string {
 func (*PlacedWorker) ProtoMessage() {}
 
 func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[46]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4474,7 +4594,7 @@ func (x *PlacedWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacedWorker.ProtoReflect.Descriptor instead.
 func (*PlacedWorker) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{46}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PlacedWorker) GetId() string {
@@ -4529,7 +4649,7 @@ type OpenSession struct {
 
 func (x *OpenSession) Reset() {
 	*x = OpenSession{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[47]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4541,7 +4661,7 @@ func (x *OpenSession) String() string {
 func (*OpenSession) ProtoMessage() {}
 
 func (x *OpenSession) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[47]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4554,7 +4674,7 @@ func (x *OpenSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSession.ProtoReflect.Descriptor instead.
 func (*OpenSession) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{47}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *OpenSession) GetClient() string {
@@ -4580,7 +4700,7 @@ type KeepAlive struct {
 
 func (x *KeepAlive) Reset() {
 	*x = KeepAlive{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[48]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +4712,7 @@ func (x *KeepAlive) String() string {
 func (*KeepAlive) ProtoMessage() {}
 
 func (x *KeepAlive) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[48]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +4725,7 @@ func (x *KeepAlive) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepAlive.ProtoReflect.Descriptor instead.
 func (*KeepAlive) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{48}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{50}
 }
 
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
@@ -4641,7 +4761,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[49]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4653,7 +4773,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[49]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4666,7 +4786,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{49}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -4824,7 +4944,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[50]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4836,7 +4956,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[50]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4849,7 +4969,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{50}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -4956,7 +5076,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4968,7 +5088,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4981,7 +5101,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{51}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -5018,7 +5138,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5030,7 +5150,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5043,7 +5163,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{52}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -5096,7 +5216,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5108,7 +5228,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5121,7 +5241,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{53}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Rename) GetSource() string {
@@ -5197,7 +5317,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5209,7 +5329,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5222,7 +5342,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{54}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Remove) GetPath() string {
@@ -5318,7 +5438,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5330,7 +5450,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5343,7 +5463,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{55}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -5445,7 +5565,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5457,7 +5577,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5470,7 +5590,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{56}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -5543,7 +5663,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5555,7 +5675,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5688,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{57}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -5624,7 +5744,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5636,7 +5756,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5649,7 +5769,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{58}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetTags) GetPath() string {
@@ -5680,7 +5800,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5692,7 +5812,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5705,7 +5825,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -5761,7 +5881,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5773,7 +5893,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5786,7 +5906,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -5827,7 +5947,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5839,7 +5959,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5852,7 +5972,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -5907,7 +6027,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +6039,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +6052,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -5988,7 +6108,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6000,7 +6120,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6013,7 +6133,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Free) GetPath() string {
@@ -6040,7 +6160,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6052,7 +6172,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6065,7 +6185,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Persist) GetPath() string {
@@ -6091,7 +6211,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6223,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6236,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Load) GetPath() string {
@@ -6165,22 +6285,32 @@ func (x *Load) GetIfNeeded() bool {
 // another session holds a conflicting lock. It fails with INCOMPLETE if another session holds a
 // delegation (the right to grant the file's locks locally), which the leader then asks that session
 // to return.
+//
+// The locks of a silent session expire: they block no other session, which discards them by taking
+// a conflicting lock. Their client can reclaim the others, even in a new session.
 type LockFile struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`    // checked only if the session has no locks on the file yet
-	Inode uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"` // 0 releases all of the session's locks on all files
+	Path  string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // checked only if the session has no locks on the file yet
+	Inode uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
 	Locks []*FileLock            `protobuf:"bytes,3,rep,name=locks,proto3" json:"locks,omitempty"`
 	// If no other session has locks on the file, request a delegation, which lets the client grant
 	// locks locally. Result.lock_delegated is set if it was granted.
-	Delegate      bool `protobuf:"varint,4,opt,name=delegate,proto3" json:"delegate,omitempty"`
-	Notify        bool `protobuf:"varint,5,opt,name=notify,proto3" json:"notify,omitempty"` // after a failure, notify the callback stream when the file's locks change
+	Delegate bool `protobuf:"varint,4,opt,name=delegate,proto3" json:"delegate,omitempty"`
+	Notify   bool `protobuf:"varint,5,opt,name=notify,proto3" json:"notify,omitempty"` // after a failure, notify the callback stream when the file's locks change
+	// A random secret that the client sends with all its requests. Only it can reclaim their locks.
+	Key uint64 `protobuf:"fixed64,6,opt,name=key,proto3" json:"key,omitempty"`
+	// The client relies on earlier locks on the file. If they are gone, the request changes nothing
+	// and sets Result.locks_gone.
+	Held bool `protobuf:"varint,7,opt,name=held,proto3" json:"held,omitempty"`
+	// If not empty, the request only reclaims the locks on these inodes. It needs no field but key.
+	Reclaim       []uint64 `protobuf:"varint,8,rep,packed,name=reclaim,proto3" json:"reclaim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6192,7 +6322,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6205,7 +6335,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *LockFile) GetPath() string {
@@ -6243,6 +6373,27 @@ func (x *LockFile) GetNotify() bool {
 	return false
 }
 
+func (x *LockFile) GetKey() uint64 {
+	if x != nil {
+		return x.Key
+	}
+	return 0
+}
+
+func (x *LockFile) GetHeld() bool {
+	if x != nil {
+		return x.Held
+	}
+	return false
+}
+
+func (x *LockFile) GetReclaim() []uint64 {
+	if x != nil {
+		return x.Reclaim
+	}
+	return nil
+}
+
 // FileLock is a dfs.Lock.
 type FileLock struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6258,7 +6409,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6270,7 +6421,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6283,7 +6434,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -6337,7 +6488,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6349,7 +6500,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6362,7 +6513,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -6385,7 +6536,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6397,7 +6548,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6410,7 +6561,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -6444,7 +6595,7 @@ type SnapshotFiles_Chunk struct {
 
 func (x *SnapshotFiles_Chunk) Reset() {
 	*x = SnapshotFiles_Chunk{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6456,7 +6607,7 @@ func (x *SnapshotFiles_Chunk) String() string {
 func (*SnapshotFiles_Chunk) ProtoMessage() {}
 
 func (x *SnapshotFiles_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6469,7 +6620,7 @@ func (x *SnapshotFiles_Chunk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotFiles_Chunk.ProtoReflect.Descriptor instead.
 func (*SnapshotFiles_Chunk) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{13, 0}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{15, 0}
 }
 
 func (x *SnapshotFiles_Chunk) GetRef() *ManifestRef {
@@ -6491,7 +6642,11 @@ var File_forebay_v1_metadata_proto protoreflect.FileDescriptor
 const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"\x19forebay/v1/metadata.proto\x12\n" +
-	"forebay.v1\x1a\x17forebay/v1/common.proto\x1a\x15forebay/v1/data.proto\x1a\x19forebay/v1/manifest.proto\"H\n" +
+	"forebay.v1\x1a\x17forebay/v1/common.proto\x1a\x15forebay/v1/data.proto\x1a\x19forebay/v1/manifest.proto\"C\n" +
+	"\x0fAnnounceRequest\x12\x16\n" +
+	"\x06member\x18\x01 \x01(\tR\x06member\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x12\n" +
+	"\x10AnnounceResponse\"H\n" +
 	"\x10ReadIndexRequest\x124\n" +
 	"\aqueries\x18\x01 \x03(\v2\x1a.forebay.v1.FreshnessQueryR\aqueries\"e\n" +
 	"\x0eFreshnessQuery\x12\x12\n" +
@@ -6518,7 +6673,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\achannel\x18\b \x01(\x04R\achannel\x12#\n" +
 	"\x03end\x18\t \x01(\v2\x11.forebay.v1.ErrorR\x03end\x12\x1a\n" +
 	"\brecalled\x18\v \x03(\tR\brecalled\x12)\n" +
-	"\x10recalled_absence\x18\f \x03(\tR\x0frecalledAbsence\"\xba\x03\n" +
+	"\x10recalled_absence\x18\f \x03(\tR\x0frecalledAbsence\"\xe3\x03\n" +
 	"\x0eOperationBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x1f\n" +
@@ -6538,7 +6693,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"background\x18\n" +
 	" \x01(\bR\n" +
 	"background\x12!\n" +
-	"\fresends_slow\x18\v \x01(\bR\vresendsSlow\"\xa0\x02\n" +
+	"\fresends_slow\x18\v \x01(\bR\vresendsSlow\x12'\n" +
+	"\x0fmasters_version\x18\f \x01(\x06R\x0emastersVersion\"\xd2\x02\n" +
 	"\vResultBatch\x12\x19\n" +
 	"\bbatch_id\x18\x01 \x01(\x04R\abatchId\x12,\n" +
 	"\aresults\x18\x02 \x03(\v2\x12.forebay.v1.ResultR\aresults\x12'\n" +
@@ -6546,7 +6702,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x0fworkers_version\x18\x04 \x01(\x04R\x0eworkersVersion\x12-\n" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
-	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\"\xf8\x15\n" +
+	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\x120\n" +
+	"\amasters\x18\b \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\xf8\x15\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x126\n" +
@@ -6609,7 +6766,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\fpin_snapshot\x18T \x01(\v2\x17.forebay.v1.PinSnapshotH\x00R\vpinSnapshot\x12?\n" +
 	"\rfree_snapshot\x18U \x01(\v2\x18.forebay.v1.FreeSnapshotH\x00R\ffreeSnapshot\x12<\n" +
 	"\flocate_files\x18V \x01(\v2\x17.forebay.v1.LocateFilesH\x00R\vlocateFilesB\x06\n" +
-	"\x04kind\"\xcc\v\n" +
+	"\x04kind\"\x89\f\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -6644,7 +6801,10 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"properties\x18( \x01(\fR\n" +
 	"properties\x12+\n" +
 	"\x11accesses_accepted\x18\x1b \x01(\x03R\x10accessesAccepted\x12%\n" +
-	"\x0elock_delegated\x18\x1c \x01(\bR\rlockDelegated\x12!\n" +
+	"\x0elock_delegated\x18\x1c \x01(\bR\rlockDelegated\x12\x1d\n" +
+	"\n" +
+	"locks_gone\x186 \x01(\bR\tlocksGone\x12\x1c\n" +
+	"\treclaimed\x187 \x03(\x04R\treclaimed\x12!\n" +
 	"\fmore_records\x18\x1d \x01(\bR\vmoreRecords\x12(\n" +
 	"\x10next_quota_inode\x18\x1e \x01(\x04R\x0enextQuotaInode\x127\n" +
 	"\vcache_lease\x185 \x01(\v2\x16.forebay.v1.CacheLeaseR\n" +
@@ -7040,13 +7200,16 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x06cursor\x18\x03 \x01(\fR\x06cursor\x12\x1c\n" +
 	"\tinventory\x18\x04 \x01(\tR\tinventory\x12!\n" +
 	"\fmax_requests\x18\x05 \x01(\x05R\vmaxRequests\x12\x1b\n" +
-	"\tif_needed\x18\x06 \x01(\bR\bifNeeded\"\x94\x01\n" +
+	"\tif_needed\x18\x06 \x01(\bR\bifNeeded\"\xd4\x01\n" +
 	"\bLockFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12*\n" +
 	"\x05locks\x18\x03 \x03(\v2\x14.forebay.v1.FileLockR\x05locks\x12\x1a\n" +
 	"\bdelegate\x18\x04 \x01(\bR\bdelegate\x12\x16\n" +
-	"\x06notify\x18\x05 \x01(\bR\x06notify\"\x8e\x01\n" +
+	"\x06notify\x18\x05 \x01(\bR\x06notify\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\x06R\x03key\x12\x12\n" +
+	"\x04held\x18\a \x01(\bR\x04held\x12\x18\n" +
+	"\areclaim\x18\b \x03(\x04R\areclaim\"\x8e\x01\n" +
 	"\bFileLock\x12\x14\n" +
 	"\x05flock\x18\x01 \x01(\bR\x05flock\x12\x1c\n" +
 	"\texclusive\x18\x02 \x01(\bR\texclusive\x12\x14\n" +
@@ -7077,9 +7240,10 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x1aPURPOSE_CHANGE_PERMISSIONS\x10\x022\x8d\x01\n" +
 	"\bMetadata\x12>\n" +
 	"\aExecute\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch\x12A\n" +
-	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012U\n" +
+	"\x06Stream\x12\x1a.forebay.v1.OperationBatch\x1a\x17.forebay.v1.ResultBatch(\x010\x012\x9c\x01\n" +
 	"\tFollowers\x12H\n" +
-	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse2\x9d\x01\n" +
+	"\tReadIndex\x12\x1c.forebay.v1.ReadIndexRequest\x1a\x1d.forebay.v1.ReadIndexResponse\x12E\n" +
+	"\bAnnounce\x12\x1b.forebay.v1.AnnounceRequest\x1a\x1c.forebay.v1.AnnounceResponse2\x9d\x01\n" +
 	"\tCallbacks\x12E\n" +
 	"\x04Open\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01\x12I\n" +
 	"\bOpenMany\x12\x1b.forebay.v1.CallbackRequest\x1a\x1c.forebay.v1.CallbackResponse(\x010\x01B=\n" +
@@ -7098,227 +7262,233 @@ func file_forebay_v1_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
+var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_forebay_v1_metadata_proto_goTypes = []any{
 	(Consistency)(0),            // 0: forebay.v1.Consistency
 	(RecordKind)(0),             // 1: forebay.v1.RecordKind
 	(Purpose)(0),                // 2: forebay.v1.Purpose
-	(*ReadIndexRequest)(nil),    // 3: forebay.v1.ReadIndexRequest
-	(*FreshnessQuery)(nil),      // 4: forebay.v1.FreshnessQuery
-	(*ReadIndexResponse)(nil),   // 5: forebay.v1.ReadIndexResponse
-	(*CallbackRequest)(nil),     // 6: forebay.v1.CallbackRequest
-	(*CallbackResponse)(nil),    // 7: forebay.v1.CallbackResponse
-	(*OperationBatch)(nil),      // 8: forebay.v1.OperationBatch
-	(*ResultBatch)(nil),         // 9: forebay.v1.ResultBatch
-	(*Operation)(nil),           // 10: forebay.v1.Operation
-	(*Result)(nil),              // 11: forebay.v1.Result
-	(*ListSnapshots)(nil),       // 12: forebay.v1.ListSnapshots
-	(*AddSnapshot)(nil),         // 13: forebay.v1.AddSnapshot
-	(*SetSnapshotAccess)(nil),   // 14: forebay.v1.SetSnapshotAccess
-	(*RemoveSnapshot)(nil),      // 15: forebay.v1.RemoveSnapshot
-	(*SnapshotFiles)(nil),       // 16: forebay.v1.SnapshotFiles
-	(*PinSnapshot)(nil),         // 17: forebay.v1.PinSnapshot
-	(*FreeSnapshot)(nil),        // 18: forebay.v1.FreeSnapshot
-	(*LocateFiles)(nil),         // 19: forebay.v1.LocateFiles
-	(*Resolved)(nil),            // 20: forebay.v1.Resolved
-	(*Route)(nil),               // 21: forebay.v1.Route
-	(*BlockRoute)(nil),          // 22: forebay.v1.BlockRoute
-	(*RouteRead)(nil),           // 23: forebay.v1.RouteRead
-	(*RouteWrite)(nil),          // 24: forebay.v1.RouteWrite
-	(*RenewTokens)(nil),         // 25: forebay.v1.RenewTokens
-	(*Record)(nil),              // 26: forebay.v1.Record
-	(*PutRecord)(nil),           // 27: forebay.v1.PutRecord
-	(*ListRecords)(nil),         // 28: forebay.v1.ListRecords
-	(*CreateCredential)(nil),    // 29: forebay.v1.CreateCredential
-	(*RevokeCredential)(nil),    // 30: forebay.v1.RevokeCredential
-	(*ListCredentials)(nil),     // 31: forebay.v1.ListCredentials
-	(*Usage)(nil),               // 32: forebay.v1.Usage
-	(*GetUsage)(nil),            // 33: forebay.v1.GetUsage
-	(*ListQuotas)(nil),          // 34: forebay.v1.ListQuotas
-	(*SetQuota)(nil),            // 35: forebay.v1.SetQuota
-	(*Share)(nil),               // 36: forebay.v1.Share
-	(*ListShares)(nil),          // 37: forebay.v1.ListShares
-	(*SetShare)(nil),            // 38: forebay.v1.SetShare
-	(*DirectoryTime)(nil),       // 39: forebay.v1.DirectoryTime
-	(*GetStatus)(nil),           // 40: forebay.v1.GetStatus
-	(*CacheLease)(nil),          // 41: forebay.v1.CacheLease
-	(*ListStatus)(nil),          // 42: forebay.v1.ListStatus
-	(*NoteAccess)(nil),          // 43: forebay.v1.NoteAccess
-	(*LocateBlocks)(nil),        // 44: forebay.v1.LocateBlocks
-	(*BlockLocations)(nil),      // 45: forebay.v1.BlockLocations
-	(*ListMounts)(nil),          // 46: forebay.v1.ListMounts
-	(*ListWorkers)(nil),         // 47: forebay.v1.ListWorkers
-	(*Placement)(nil),           // 48: forebay.v1.Placement
-	(*PlacedWorker)(nil),        // 49: forebay.v1.PlacedWorker
-	(*OpenSession)(nil),         // 50: forebay.v1.OpenSession
-	(*KeepAlive)(nil),           // 51: forebay.v1.KeepAlive
-	(*CreateFile)(nil),          // 52: forebay.v1.CreateFile
-	(*CompleteFile)(nil),        // 53: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),         // 54: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),       // 55: forebay.v1.MakeDirectory
-	(*Rename)(nil),              // 56: forebay.v1.Rename
-	(*Remove)(nil),              // 57: forebay.v1.Remove
-	(*SetAttribute)(nil),        // 58: forebay.v1.SetAttribute
-	(*SetXattr)(nil),            // 59: forebay.v1.SetXattr
-	(*LoadProperties)(nil),      // 60: forebay.v1.LoadProperties
-	(*SetTags)(nil),             // 61: forebay.v1.SetTags
-	(*MountUfs)(nil),            // 62: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),          // 63: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),         // 64: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),         // 65: forebay.v1.MountUpdate
-	(*Free)(nil),                // 66: forebay.v1.Free
-	(*Persist)(nil),             // 67: forebay.v1.Persist
-	(*Load)(nil),                // 68: forebay.v1.Load
-	(*LockFile)(nil),            // 69: forebay.v1.LockFile
-	(*FileLock)(nil),            // 70: forebay.v1.FileLock
-	(*ListLocks)(nil),           // 71: forebay.v1.ListLocks
-	(*HeldLock)(nil),            // 72: forebay.v1.HeldLock
-	(*SnapshotFiles_Chunk)(nil), // 73: forebay.v1.SnapshotFiles.Chunk
-	nil,                         // 74: forebay.v1.CompleteFile.XattrsEntry
-	nil,                         // 75: forebay.v1.SetTags.TagsEntry
-	nil,                         // 76: forebay.v1.MountUfs.OptionsEntry
-	nil,                         // 77: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),               // 78: forebay.v1.Error
-	(*Identity)(nil),            // 79: forebay.v1.Identity
-	(*Cluster)(nil),             // 80: forebay.v1.Cluster
-	(*FileStatus)(nil),          // 81: forebay.v1.FileStatus
-	(*Mount)(nil),               // 82: forebay.v1.Mount
-	(*WorkerInfo)(nil),          // 83: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),          // 84: forebay.v1.Unmappable
-	(*SnapshotGrant)(nil),       // 85: forebay.v1.SnapshotGrant
-	(*DatasetSnapshot)(nil),     // 86: forebay.v1.DatasetSnapshot
-	(*FileRef)(nil),             // 87: forebay.v1.FileRef
-	(*WriteHeader)(nil),         // 88: forebay.v1.WriteHeader
-	(WriteType)(0),              // 89: forebay.v1.WriteType
-	(*ShareUsage)(nil),          // 90: forebay.v1.ShareUsage
-	(*FileAccess)(nil),          // 91: forebay.v1.FileAccess
-	(*PreparedWrite)(nil),       // 92: forebay.v1.PreparedWrite
-	(*ManifestRef)(nil),         // 93: forebay.v1.ManifestRef
+	(*AnnounceRequest)(nil),     // 3: forebay.v1.AnnounceRequest
+	(*AnnounceResponse)(nil),    // 4: forebay.v1.AnnounceResponse
+	(*ReadIndexRequest)(nil),    // 5: forebay.v1.ReadIndexRequest
+	(*FreshnessQuery)(nil),      // 6: forebay.v1.FreshnessQuery
+	(*ReadIndexResponse)(nil),   // 7: forebay.v1.ReadIndexResponse
+	(*CallbackRequest)(nil),     // 8: forebay.v1.CallbackRequest
+	(*CallbackResponse)(nil),    // 9: forebay.v1.CallbackResponse
+	(*OperationBatch)(nil),      // 10: forebay.v1.OperationBatch
+	(*ResultBatch)(nil),         // 11: forebay.v1.ResultBatch
+	(*Operation)(nil),           // 12: forebay.v1.Operation
+	(*Result)(nil),              // 13: forebay.v1.Result
+	(*ListSnapshots)(nil),       // 14: forebay.v1.ListSnapshots
+	(*AddSnapshot)(nil),         // 15: forebay.v1.AddSnapshot
+	(*SetSnapshotAccess)(nil),   // 16: forebay.v1.SetSnapshotAccess
+	(*RemoveSnapshot)(nil),      // 17: forebay.v1.RemoveSnapshot
+	(*SnapshotFiles)(nil),       // 18: forebay.v1.SnapshotFiles
+	(*PinSnapshot)(nil),         // 19: forebay.v1.PinSnapshot
+	(*FreeSnapshot)(nil),        // 20: forebay.v1.FreeSnapshot
+	(*LocateFiles)(nil),         // 21: forebay.v1.LocateFiles
+	(*Resolved)(nil),            // 22: forebay.v1.Resolved
+	(*Route)(nil),               // 23: forebay.v1.Route
+	(*BlockRoute)(nil),          // 24: forebay.v1.BlockRoute
+	(*RouteRead)(nil),           // 25: forebay.v1.RouteRead
+	(*RouteWrite)(nil),          // 26: forebay.v1.RouteWrite
+	(*RenewTokens)(nil),         // 27: forebay.v1.RenewTokens
+	(*Record)(nil),              // 28: forebay.v1.Record
+	(*PutRecord)(nil),           // 29: forebay.v1.PutRecord
+	(*ListRecords)(nil),         // 30: forebay.v1.ListRecords
+	(*CreateCredential)(nil),    // 31: forebay.v1.CreateCredential
+	(*RevokeCredential)(nil),    // 32: forebay.v1.RevokeCredential
+	(*ListCredentials)(nil),     // 33: forebay.v1.ListCredentials
+	(*Usage)(nil),               // 34: forebay.v1.Usage
+	(*GetUsage)(nil),            // 35: forebay.v1.GetUsage
+	(*ListQuotas)(nil),          // 36: forebay.v1.ListQuotas
+	(*SetQuota)(nil),            // 37: forebay.v1.SetQuota
+	(*Share)(nil),               // 38: forebay.v1.Share
+	(*ListShares)(nil),          // 39: forebay.v1.ListShares
+	(*SetShare)(nil),            // 40: forebay.v1.SetShare
+	(*DirectoryTime)(nil),       // 41: forebay.v1.DirectoryTime
+	(*GetStatus)(nil),           // 42: forebay.v1.GetStatus
+	(*CacheLease)(nil),          // 43: forebay.v1.CacheLease
+	(*ListStatus)(nil),          // 44: forebay.v1.ListStatus
+	(*NoteAccess)(nil),          // 45: forebay.v1.NoteAccess
+	(*LocateBlocks)(nil),        // 46: forebay.v1.LocateBlocks
+	(*BlockLocations)(nil),      // 47: forebay.v1.BlockLocations
+	(*ListMounts)(nil),          // 48: forebay.v1.ListMounts
+	(*ListWorkers)(nil),         // 49: forebay.v1.ListWorkers
+	(*Placement)(nil),           // 50: forebay.v1.Placement
+	(*PlacedWorker)(nil),        // 51: forebay.v1.PlacedWorker
+	(*OpenSession)(nil),         // 52: forebay.v1.OpenSession
+	(*KeepAlive)(nil),           // 53: forebay.v1.KeepAlive
+	(*CreateFile)(nil),          // 54: forebay.v1.CreateFile
+	(*CompleteFile)(nil),        // 55: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),         // 56: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),       // 57: forebay.v1.MakeDirectory
+	(*Rename)(nil),              // 58: forebay.v1.Rename
+	(*Remove)(nil),              // 59: forebay.v1.Remove
+	(*SetAttribute)(nil),        // 60: forebay.v1.SetAttribute
+	(*SetXattr)(nil),            // 61: forebay.v1.SetXattr
+	(*LoadProperties)(nil),      // 62: forebay.v1.LoadProperties
+	(*SetTags)(nil),             // 63: forebay.v1.SetTags
+	(*MountUfs)(nil),            // 64: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),          // 65: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),         // 66: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),         // 67: forebay.v1.MountUpdate
+	(*Free)(nil),                // 68: forebay.v1.Free
+	(*Persist)(nil),             // 69: forebay.v1.Persist
+	(*Load)(nil),                // 70: forebay.v1.Load
+	(*LockFile)(nil),            // 71: forebay.v1.LockFile
+	(*FileLock)(nil),            // 72: forebay.v1.FileLock
+	(*ListLocks)(nil),           // 73: forebay.v1.ListLocks
+	(*HeldLock)(nil),            // 74: forebay.v1.HeldLock
+	(*SnapshotFiles_Chunk)(nil), // 75: forebay.v1.SnapshotFiles.Chunk
+	nil,                         // 76: forebay.v1.CompleteFile.XattrsEntry
+	nil,                         // 77: forebay.v1.SetTags.TagsEntry
+	nil,                         // 78: forebay.v1.MountUfs.OptionsEntry
+	nil,                         // 79: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),               // 80: forebay.v1.Error
+	(*Identity)(nil),            // 81: forebay.v1.Identity
+	(*Cluster)(nil),             // 82: forebay.v1.Cluster
+	(*MasterList)(nil),          // 83: forebay.v1.MasterList
+	(*FileStatus)(nil),          // 84: forebay.v1.FileStatus
+	(*Mount)(nil),               // 85: forebay.v1.Mount
+	(*WorkerInfo)(nil),          // 86: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),          // 87: forebay.v1.Unmappable
+	(*SnapshotGrant)(nil),       // 88: forebay.v1.SnapshotGrant
+	(*DatasetSnapshot)(nil),     // 89: forebay.v1.DatasetSnapshot
+	(*FileRef)(nil),             // 90: forebay.v1.FileRef
+	(*WriteHeader)(nil),         // 91: forebay.v1.WriteHeader
+	(WriteType)(0),              // 92: forebay.v1.WriteType
+	(*ShareUsage)(nil),          // 93: forebay.v1.ShareUsage
+	(*FileAccess)(nil),          // 94: forebay.v1.FileAccess
+	(*PreparedWrite)(nil),       // 95: forebay.v1.PreparedWrite
+	(*ManifestRef)(nil),         // 96: forebay.v1.ManifestRef
 }
 var file_forebay_v1_metadata_proto_depIdxs = []int32{
-	4,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	78,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	79,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
-	10,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
+	6,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
+	80,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	81,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	12,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,   // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	80,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
-	11,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	78,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	80,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	40,  // 9: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
-	42,  // 10: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
-	44,  // 11: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
-	46,  // 12: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
-	47,  // 13: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	71,  // 14: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
-	43,  // 15: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
-	33,  // 16: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
-	34,  // 17: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
-	28,  // 18: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
-	50,  // 19: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
-	51,  // 20: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
-	25,  // 21: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
-	23,  // 22: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
-	24,  // 23: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
-	37,  // 24: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	52,  // 25: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	53,  // 26: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	55,  // 27: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	56,  // 28: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	57,  // 29: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	58,  // 30: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	59,  // 31: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	62,  // 32: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	63,  // 33: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	66,  // 34: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	67,  // 35: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	68,  // 36: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	54,  // 37: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	64,  // 38: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	69,  // 39: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	35,  // 40: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	27,  // 41: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	38,  // 42: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	60,  // 43: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	61,  // 44: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	29,  // 45: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	30,  // 46: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	31,  // 47: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	12,  // 48: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
-	13,  // 49: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
-	14,  // 50: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
-	15,  // 51: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
-	17,  // 52: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
-	18,  // 53: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
-	19,  // 54: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
-	78,  // 55: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	81,  // 56: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	81,  // 57: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	45,  // 58: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	82,  // 59: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	83,  // 60: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	72,  // 61: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	39,  // 62: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	84,  // 63: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	32,  // 64: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	78,  // 65: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	26,  // 66: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	21,  // 67: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	41,  // 68: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
-	36,  // 69: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	20,  // 70: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	85,  // 71: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
-	86,  // 72: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
-	86,  // 73: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	87,  // 74: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
-	73,  // 75: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
-	16,  // 76: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	16,  // 77: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	87,  // 78: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
-	87,  // 79: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	22,  // 80: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	88,  // 81: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	49,  // 82: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	87,  // 83: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	89,  // 84: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	87,  // 85: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	88,  // 86: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,   // 87: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	26,  // 88: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,   // 89: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	79,  // 90: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	90,  // 91: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	2,   // 92: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
-	91,  // 93: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	49,  // 94: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	89,  // 95: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	92,  // 96: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	45,  // 97: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	89,  // 98: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	74,  // 99: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	87,  // 100: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
-	75,  // 101: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	76,  // 102: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	65,  // 103: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	77,  // 104: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	70,  // 105: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	70,  // 106: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	93,  // 107: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
-	8,   // 108: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	8,   // 109: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	3,   // 110: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	6,   // 111: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	6,   // 112: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	9,   // 113: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	9,   // 114: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	5,   // 115: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	7,   // 116: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	7,   // 117: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	113, // [113:118] is the sub-list for method output_type
-	108, // [108:113] is the sub-list for method input_type
-	108, // [108:108] is the sub-list for extension type_name
-	108, // [108:108] is the sub-list for extension extendee
-	0,   // [0:108] is the sub-list for field type_name
+	82,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	13,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
+	80,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	82,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	83,  // 9: forebay.v1.ResultBatch.masters:type_name -> forebay.v1.MasterList
+	42,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
+	44,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
+	46,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
+	48,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
+	49,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
+	73,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	45,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
+	35,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
+	36,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
+	30,  // 19: forebay.v1.Operation.list_records:type_name -> forebay.v1.ListRecords
+	52,  // 20: forebay.v1.Operation.open_session:type_name -> forebay.v1.OpenSession
+	53,  // 21: forebay.v1.Operation.keep_alive:type_name -> forebay.v1.KeepAlive
+	27,  // 22: forebay.v1.Operation.renew_tokens:type_name -> forebay.v1.RenewTokens
+	25,  // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
+	26,  // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
+	39,  // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
+	54,  // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	55,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	57,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	58,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	59,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	60,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	61,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	64,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	65,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	68,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	69,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	70,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	56,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	66,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	71,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	37,  // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	29,  // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	40,  // 43: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	62,  // 44: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	63,  // 45: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	31,  // 46: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	32,  // 47: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	33,  // 48: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	14,  // 49: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
+	15,  // 50: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
+	16,  // 51: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
+	17,  // 52: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
+	19,  // 53: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
+	20,  // 54: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
+	21,  // 55: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
+	80,  // 56: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	84,  // 57: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	84,  // 58: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	47,  // 59: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	85,  // 60: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	86,  // 61: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	74,  // 62: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	41,  // 63: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	87,  // 64: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	34,  // 65: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	80,  // 66: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	28,  // 67: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	23,  // 68: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	43,  // 69: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
+	38,  // 70: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	22,  // 71: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	88,  // 72: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
+	89,  // 73: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
+	89,  // 74: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	90,  // 75: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
+	75,  // 76: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
+	18,  // 77: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	18,  // 78: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	90,  // 79: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
+	90,  // 80: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	24,  // 81: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	91,  // 82: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	51,  // 83: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	90,  // 84: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	92,  // 85: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	90,  // 86: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	91,  // 87: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,   // 88: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	28,  // 89: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,   // 90: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	81,  // 91: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	93,  // 92: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,   // 93: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	94,  // 94: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	51,  // 95: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	92,  // 96: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	95,  // 97: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	47,  // 98: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	92,  // 99: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	76,  // 100: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	90,  // 101: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
+	77,  // 102: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	78,  // 103: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	67,  // 104: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	79,  // 105: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	72,  // 106: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	72,  // 107: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	96,  // 108: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
+	10,  // 109: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	10,  // 110: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	5,   // 111: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,   // 112: forebay.v1.Followers.Announce:input_type -> forebay.v1.AnnounceRequest
+	8,   // 113: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	8,   // 114: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	11,  // 115: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	11,  // 116: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	7,   // 117: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,   // 118: forebay.v1.Followers.Announce:output_type -> forebay.v1.AnnounceResponse
+	9,   // 119: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	9,   // 120: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	115, // [115:121] is the sub-list for method output_type
+	109, // [109:115] is the sub-list for method input_type
+	109, // [109:109] is the sub-list for extension type_name
+	109, // [109:109] is the sub-list for extension extendee
+	0,   // [0:109] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_metadata_proto_init() }
@@ -7329,7 +7499,7 @@ func file_forebay_v1_metadata_proto_init() {
 	file_forebay_v1_common_proto_init()
 	file_forebay_v1_data_proto_init()
 	file_forebay_v1_manifest_proto_init()
-	file_forebay_v1_metadata_proto_msgTypes[7].OneofWrappers = []any{
+	file_forebay_v1_metadata_proto_msgTypes[9].OneofWrappers = []any{
 		(*Operation_GetStatus)(nil),
 		(*Operation_ListStatus)(nil),
 		(*Operation_LocateBlocks)(nil),
@@ -7377,19 +7547,19 @@ func file_forebay_v1_metadata_proto_init() {
 		(*Operation_FreeSnapshot)(nil),
 		(*Operation_LocateFiles)(nil),
 	}
-	file_forebay_v1_metadata_proto_msgTypes[11].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[32].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[35].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[50].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[55].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[62].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[13].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[34].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[37].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[52].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[57].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[64].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_metadata_proto_rawDesc), len(file_forebay_v1_metadata_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   75,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

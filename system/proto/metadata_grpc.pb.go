@@ -165,6 +165,7 @@ var Metadata_ServiceDesc = grpc.ServiceDesc{
 
 const (
 	Followers_ReadIndex_FullMethodName = "/forebay.v1.Followers/ReadIndex"
+	Followers_Announce_FullMethodName  = "/forebay.v1.Followers/Announce"
 )
 
 // FollowersClient is the client API for Followers service.
@@ -176,6 +177,8 @@ type FollowersClient interface {
 	// ReadIndex confirms leadership and returns an index that covers every entry committed before
 	// the call. All cache invalidations up to that index have been acknowledged.
 	ReadIndex(ctx context.Context, in *ReadIndexRequest, opts ...grpc.CallOption) (*ReadIndexResponse, error)
+	// Announce records the address at which a member of the journal serves clients and workers.
+	Announce(ctx context.Context, in *AnnounceRequest, opts ...grpc.CallOption) (*AnnounceResponse, error)
 }
 
 type followersClient struct {
@@ -196,6 +199,16 @@ func (c *followersClient) ReadIndex(ctx context.Context, in *ReadIndexRequest, o
 	return out, nil
 }
 
+func (c *followersClient) Announce(ctx context.Context, in *AnnounceRequest, opts ...grpc.CallOption) (*AnnounceResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AnnounceResponse)
+	err := c.cc.Invoke(ctx, Followers_Announce_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // FollowersServer is the server API for Followers service.
 // All implementations must embed UnimplementedFollowersServer
 // for forward compatibility.
@@ -205,6 +218,8 @@ type FollowersServer interface {
 	// ReadIndex confirms leadership and returns an index that covers every entry committed before
 	// the call. All cache invalidations up to that index have been acknowledged.
 	ReadIndex(context.Context, *ReadIndexRequest) (*ReadIndexResponse, error)
+	// Announce records the address at which a member of the journal serves clients and workers.
+	Announce(context.Context, *AnnounceRequest) (*AnnounceResponse, error)
 	mustEmbedUnimplementedFollowersServer()
 }
 
@@ -217,6 +232,9 @@ type UnimplementedFollowersServer struct{}
 
 func (UnimplementedFollowersServer) ReadIndex(context.Context, *ReadIndexRequest) (*ReadIndexResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ReadIndex not implemented")
+}
+func (UnimplementedFollowersServer) Announce(context.Context, *AnnounceRequest) (*AnnounceResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Announce not implemented")
 }
 func (UnimplementedFollowersServer) mustEmbedUnimplementedFollowersServer() {}
 func (UnimplementedFollowersServer) testEmbeddedByValue()                   {}
@@ -257,6 +275,24 @@ func _Followers_ReadIndex_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Followers_Announce_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AnnounceRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(FollowersServer).Announce(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Followers_Announce_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(FollowersServer).Announce(ctx, req.(*AnnounceRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Followers_ServiceDesc is the grpc.ServiceDesc for Followers service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -267,6 +303,10 @@ var Followers_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ReadIndex",
 			Handler:    _Followers_ReadIndex_Handler,
+		},
+		{
+			MethodName: "Announce",
+			Handler:    _Followers_Announce_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
