@@ -99,7 +99,7 @@ func testUnavailable(t *testing.T) {
 	}
 
 	code, out, _ := forebay(t, nil, "-m", "127.0.0.1:1", "--timeout", "100ms", "admin", "doctor")
-	if code != exitError || !strings.Contains(out, "no master is serving") {
+	if code != exitError || !strings.Contains(out, "nothing was checked") {
 		t.Errorf("doctor: code %d, %q", code, out)
 	}
 }

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -84,10 +85,34 @@ func masterProblems(reports []masterReport) (problems []string) {
 	}
 
 	if !slices.ContainsFunc(reports, isServing) {
-		problems = append(problems, "no master is serving: wait for an election, or check that a majority "+
-			"of the masters are running and can reach each other")
+		problems = append(problems, missingLeader(reports))
 	}
 	return problems
+}
+
+// missingLeader says what follows from reports of which none is the leader's. A master that gave no
+// report may be healthy, since the fault can lie with the caller's addresses or credentials.
+func missingLeader(reports []masterReport) string {
+	answered, leader := false, ""
+	for _, r := range reports {
+		answered = answered || r.err == nil
+		leader = cmp.Or(leader, r.report.GetLeader())
+	}
+
+	leaderFailed := slices.ContainsFunc(reports, func(r masterReport) bool {
+		return r.address == leader && r.err != nil
+	})
+	switch {
+	case !answered:
+		return "nothing was checked, because no master gave a report: check the masters' addresses (-m), " +
+			"your certificates (--certs) or token, and that the masters are running"
+	case leader != "" && leaderFailed:
+		return "the workers, under stores and jobs were not checked, because the leader at " + leader +
+			" gave no report: check that it is running and that this machine can reach it"
+	}
+
+	return "no master is serving, so the workers, under stores and jobs were not checked: wait for an election, " +
+		"or check that a majority of the masters are running and can reach each other"
 }
 
 // clusterMismatches lists the masters whose cluster ID differs from that in the reference report.
@@ -171,6 +196,9 @@ func (m *Masters) probeWorker(
 	cancel()
 
 	switch theirs := rpc.ClusterFromProto(response.GetCluster()); {
+	case isRefusal(rpc.FromStatus(err)):
+		return []string{fmt.Sprintf("%s was not checked, because it refuses your credentials: %s",
+			name, dfs.DetailOf(rpc.FromStatus(err)))}
 	case err != nil:
 		return []string{fmt.Sprintf("%s does not answer a probe: check that it is running, that its disks "+
 			"respond, and that clients can reach its worker.advertise address (%s)",
@@ -194,4 +222,9 @@ func (m *Masters) probeWorker(
 		}
 	}
 	return problems
+}
+
+// isRefusal reports whether err concerns the caller's credentials.
+func isRefusal(err error) bool {
+	return dfs.IsKind(err, dfs.Unauthenticated) || dfs.IsKind(err, dfs.PermissionDenied)
 }

@@ -34,6 +34,25 @@ func TestMasterProblems(t *testing.T) {
 	}
 }
 
+// TestMissingLeader checks that doctor blames the masters only if their reports show a fault.
+func TestMissingLeader(t *testing.T) {
+	refused := masterReport{address: "a:1", err: dfs.Errorf(dfs.Unauthenticated, "query master", "", "no token")}
+	following := masterReport{address: "b:1", report: &pb.ReportResponse{Node: "m2", Leader: "a:1"}}
+	for name, tt := range map[string]struct {
+		reports []masterReport
+		want    string
+	}{
+		"refused by all":       {[]masterReport{refused}, "nothing was checked"},
+		"none is reachable":    {[]masterReport{down, down}, "nothing was checked"},
+		"refused by leader":    {[]masterReport{refused, following}, "the leader at a:1 gave no report"},
+		"no leader is elected": {[]masterReport{down, follower}, "no master is serving"},
+	} {
+		if got := missingLeader(tt.reports); !strings.Contains(got, tt.want) {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}
+
 func TestBestReport(t *testing.T) {
 	if r, err := bestReport([]masterReport{down, follower, leader}); err != nil || r != leader.report {
 		t.Errorf("got %v, %v; want the leader's report", r, err)

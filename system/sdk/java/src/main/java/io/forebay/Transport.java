@@ -163,6 +163,7 @@ final class Transport implements Closeable {
       int colon = address.lastIndexOf(':');
       // Pings detect a server that has stopped responding within 15 seconds, as in the Go client.
       return NettyChannelBuilder.forAddress(address.substring(0, colon), Integer.parseInt(address.substring(colon + 1)), security)
+          .proxyDetector(server -> null) // A proxy such as https.proxyHost is meant for the Internet.
           .withOption(ChannelOption.CONNECT_TIMEOUT_MILLIS, CONNECT_MILLIS)
           .keepAliveTime(10, TimeUnit.SECONDS)
           .keepAliveTimeout(5, TimeUnit.SECONDS)
