@@ -8,6 +8,8 @@ import (
 	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -88,6 +90,7 @@ func (r *run) trackJob(n *world.Node, j spec.Job, out *measure.JobOutcome) {
 		out.Files = now.Counts.GetDone()
 		out.Bytes = now.Counts.GetBytes()
 		out.Failed = now.Counts.GetFailed()
+		out.Evicted = j.Kind == job.Load && now.Finishing && dfs.Kind(now.ErrorKind) == dfs.NoSpace
 		out.Took = r.World.Sched.Elapsed() - began
 	}
 }

@@ -13,7 +13,7 @@ import (
 func (b *harness) with(user string, spec *proto.JobSpec) (uint64, error) {
 	p := fmt.Sprintf("/%s/%d", user, b.last+1)
 	b.size[p] = 1
-	spec.Kind, spec.Paths = Load, []string{p}
+	spec.Kind, spec.Paths = Replicate, []string{p}
 	if err := Check(spec); err != nil {
 		return 0, err
 	}

@@ -216,11 +216,14 @@ func ErrSourceInTarget(op string, source, target dfs.Path) error {
 }
 
 // finalStep returns the action that follows the last file, or JOB_WORK if there is none.
-func finalStep(spec *proto.JobSpec) proto.JobAction {
+func finalStep(j *proto.Job) proto.JobAction {
+	spec := j.Spec
 	k, err := KindOf(spec.Kind)
 	switch {
 	case spec.Delete:
 		return proto.JobAction_JOB_PRUNE // A dry run counts what it would delete.
+	case spec.Kind == Load && !spec.MetadataOnly && j.Counts.Bytes > 0:
+		return proto.JobAction_JOB_FINISH // What it fetched last may have evicted what it fetched first.
 	case err == nil && k.HasFinalStep && !spec.DryRun:
 		return proto.JobAction_JOB_FINISH
 	}

@@ -252,6 +252,11 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		// which covers all attempts.
 		total.Unchanged += max(done-t.Changed, 0)
 		total.Failed += counts.Failed
+		if e.job.Spec.Kind == Load && t.Action == proto.JobAction_JOB_FINISH { // Those files had counted as done.
+			total.Done -= counts.Failed
+			total.Unchanged = min(total.Unchanged, total.Done)
+		}
+
 		if r.Error != nil { // The attempt stopped early, so count the files that it did not reach as failed.
 			total.Failed += max(t.Files-done-vanished-counts.Failed, 1)
 			if t.Action == proto.JobAction_JOB_WORK {
@@ -433,7 +438,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		return
 	}
 
-	if last := finalStep(e.job.Spec); last != proto.JobAction_JOB_WORK && !e.job.Finishing && counts.Failed == 0 {
+	if last := finalStep(e.job); last != proto.JobAction_JOB_WORK && !e.job.Finishing && counts.Failed == 0 {
 		e.job.Finishing = true
 		e.job.LastTask++
 		s.putTask(s.addTask(e, &proto.JobTask{Job: e.job.Id, Id: e.job.LastTask, Action: last}))
@@ -444,12 +449,17 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 
 	if counts.Failed > 0 {
 		reason := fmt.Sprintf("%d of %d files failed", counts.Failed, max(counts.Found, counts.Done+counts.Failed))
+		if k.Name == Load && e.job.Finishing && dfs.Kind(e.job.ErrorKind) == dfs.NoSpace {
+			reason = fmt.Sprintf("%d of %d files were evicted again before the load ended: make room with "+
+				"'forebay fs free', keep these files with 'forebay fs pin', or add workers", counts.Failed, counts.Found)
+		}
 		if k.Name == Consistency {
 			reason = fmt.Sprintf("%d paths differ from the under stores, or could not be compared", counts.Failed)
 		}
 		if e.job.Spec.Delete && !e.job.Finishing {
 			reason += ", so nothing was removed from the target"
 		}
+
 		s.end(now, e, proto.JobState_JOB_FAILED, reason)
 		return
 	}
@@ -459,12 +469,11 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 	}
 }
 
-// addProblem adds an error or warning message to the job, unless it already has maxProblems. A
-// later pass of a migration does not repeat a message.
+// addProblem adds an error or warning message to the job, unless it already has that message
+// or maxProblems.
 func (e *entry) addProblem(text string) {
 	text = truncate(text)
-	repeated := e.job.Pass > 0 && slices.Contains(e.job.Problems, text)
-	if len(e.job.Problems) < maxProblems && !repeated {
+	if len(e.job.Problems) < maxProblems && !slices.Contains(e.job.Problems, text) {
 		e.job.Problems = append(e.job.Problems, text)
 	}
 }

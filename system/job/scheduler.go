@@ -81,6 +81,7 @@ type entry struct {
 	yieldsUntil   time.Time // before this time, tasks that need a hung store are not leased
 	trees         trees     // source and target; set for copies and moves
 	counted       tally     // the job's counts that have already been added to Totals
+	watched       watermark // see Stalled
 }
 
 // state is the state of a task.

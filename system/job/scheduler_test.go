@@ -62,7 +62,7 @@ func (b *harness) submit(user string, tasks int) uint64 {
 	b.t.Helper()
 	p := fmt.Sprintf("/%s/%d", user, b.last+1)
 	b.size[p] = tasks
-	j, err := b.Submit(b.now, &proto.JobSpec{Kind: Load, Paths: []string{p}}, []*proto.JobRoot{{Path: p}},
+	j, err := b.Submit(b.now, &proto.JobSpec{Kind: Replicate, Paths: []string{p}}, []*proto.JobRoot{{Path: p}},
 		&proto.Identity{User: user}, b.last+7)
 	if err != nil {
 		b.t.Fatal(err)

@@ -109,6 +109,7 @@ func (l *leader) problems() []string {
 			"run 'forebay admin upgrade' once all masters run the new build", v, namespace.LatestVersion))
 	}
 
+	out = append(out, l.jobs.Problems()...)
 	out = append(out, l.State.SnapshotProblems(maxProblems)...)
 	out = append(out, l.executor.ExceededQuotas(maxProblems)...)
 	return append(out, l.persister.Problems(maxProblems)...)

@@ -308,4 +308,6 @@ type JobOutcome struct {
 	Took time.Duration `json:"tookNs"`
 
 	Ended bool `json:"-"`
+	// Evicted is set for a load that failed only because its files did not stay cached.
+	Evicted bool `json:"-"`
 }

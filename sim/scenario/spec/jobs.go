@@ -100,6 +100,15 @@ var jobOperations = []string{
 	"tenants", "job", "drain", "mirror", "migrate", "policy", "external-symlink", "import", "snapshot",
 }
 
+// Frees reports whether a job or an operation drops cached copies of the shared files.
+func (s *Scenario) Frees() bool {
+	n := s.Mix["free"]
+	for _, g := range s.Groups {
+		n += g.Mix["free"]
+	}
+	return n > 0 || slices.ContainsFunc(s.Jobs, func(j Job) bool { return j.Kind == job.Free })
+}
+
 // NeedsJobs reports whether workers must run job executors. Idle executors still generate events,
 // which slows down large clusters.
 func (s *Scenario) NeedsJobs() bool {

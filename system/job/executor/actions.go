@@ -2,6 +2,7 @@ package executor
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -42,7 +43,7 @@ func load(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if hasNoData(s) {
 		return outcome{unchanged: true}, nil
 	}
-	return t.cache(ctx, s, max(t.job.Spec.Replicas, s.ReplicationMin, 1))
+	return t.cacheWhatFits(ctx, s, max(t.job.Spec.Replicas, s.ReplicationMin, 1))
 }
 
 // replicate is like load, but skips files that require no replicas.
@@ -50,6 +51,27 @@ func replicate(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, err
 	copies := max(t.job.Spec.Replicas, s.ReplicationMin)
 	if hasNoData(s) || copies < 1 {
 		return outcome{unchanged: true}, nil
+	}
+	return t.cacheWhatFits(ctx, s, copies)
+}
+
+// cacheWhatFits is like cache, but makes at most one replica per worker, and warns if that is fewer
+// than copies.
+func (t *attempt) cacheWhatFits(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
+	copies = job.CapReplicas(copies, s.ReplicationMax)
+	if copies == 1 {
+		return t.cache(ctx, s, copies)
+	}
+
+	workers, err := t.inServiceWorkers(ctx)
+	if err != nil {
+		return outcome{}, err
+	}
+
+	if workers > 0 && workers < copies {
+		t.warn(fmt.Sprintf("only %d of %d replicas are cached, because that is the number of workers in service: "+
+			"add workers and run the command again", workers, copies))
+		copies = workers
 	}
 	return t.cache(ctx, s, copies)
 }

@@ -116,8 +116,11 @@ func (t *attempt) run(ctx context.Context) *proto.ReportTaskRequest {
 
 // finish takes the step that follows the job's last file.
 func (t *attempt) finish(ctx context.Context) error {
-	if t.job.Spec.Kind == job.Migrate {
+	switch t.job.Spec.Kind {
+	case job.Migrate:
 		return t.finishPass(ctx)
+	case job.Load:
+		return t.checkStillCached(ctx)
 	}
 	return t.removeEmpty(ctx, dfs.Path(t.job.Roots[0].Path))
 }
@@ -306,7 +309,7 @@ func (t *attempt) addBytes(bytes int64) {
 	t.mu.Unlock()
 }
 
-// warn records a problem without counting a failure.
+// warn records a problem once, without counting a failure.
 func (t *attempt) warn(text string) {
 	if t.policyRun != nil {
 		t.policyRun.warn(text)
@@ -315,7 +318,7 @@ func (t *attempt) warn(text string) {
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.problems) < maxAttemptProblems {
+	if len(t.problems) < maxAttemptProblems && !slices.Contains(t.problems, text) {
 		t.problems = append(t.problems, text)
 	}
 }

@@ -343,10 +343,10 @@ func (c *Checker) checkJobs(ctx context.Context, jobs []measure.JobOutcome) erro
 	}
 
 	for _, j := range jobs {
-		// If the scenario limits the cache size, a job may fail for lack of space even without
-		// faults.
-		oracle.Convergence{Log: c.Violations}.CheckJob(j.Job, j.State, j.Ended,
-			c.FaultFree() && c.Spec.WorkerCache == 0)
+		// Even without faults, a job may fail for lack of space if the scenario limits the cache
+		// size, and a load may find that its files were freed.
+		mayFail := !c.FaultFree() || c.Spec.WorkerCache != 0 || (j.Evicted && c.Spec.Frees())
+		oracle.Convergence{Log: c.Violations}.CheckJob(j.Job, j.State, j.Ended, !mayFail)
 	}
 	return nil
 }

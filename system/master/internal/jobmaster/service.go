@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -28,6 +29,7 @@ type Service struct {
 	totals  *job.Totals
 	hangs   func(dfs.Path) bool
 	lock    *host.Mutex
+	stalled atomic.Pointer[[]string] // what Watch last found
 
 	// lock guards the following fields.
 	scheduler *job.Scheduler // nil until first used
@@ -209,6 +211,28 @@ func (j *Service) leave(e host.Event) {
 // NoExecutor reports whether no executor is running a task or waiting for one. That is also true
 // for a moment between two requests of an idle executor. The caller must run inside With.
 func (j *Service) NoExecutor() bool { return len(j.waiting) == 0 && j.scheduler.Stats().Running == 0 }
+
+// maxStalled limits the number of jobs that Problems names.
+const maxStalled = 20
+
+// Watch looks for jobs that make no progress. It should be called every job.WatchInterval.
+func (j *Service) Watch() {
+	// With fails only if the journal does, which has its own report.
+	_ = j.With(j.Ctx, func(now time.Time, s *job.Scheduler) error {
+		s.ExpireLeases(now)
+		stalled := s.Stalled(now, !j.NoExecutor(), maxStalled)
+		j.stalled.Store(&stalled)
+		return nil
+	})
+}
+
+// Problems describes the jobs that make no progress, each with its reason.
+func (j *Service) Problems() []string {
+	if stalled := j.stalled.Load(); stalled != nil {
+		return *stalled
+	}
+	return nil
+}
 
 // Stats returns the scheduler's statistics, or zeros if it has not been loaded.
 func (j *Service) Stats(ctx context.Context) (out job.Stats) {

@@ -107,7 +107,7 @@ func loadCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *
 	cmd := &cobra.Command{
 		Use: "load PATH...", Short: "Load files into the cache",
 		Long: `Cache files ahead of time, so that their first read is fast. The workers fetch the files from the
-under store.
+under store. The command fails if the cache is so full that it evicts some of them again.
 
 With --metadata-only, the master imports the store's listing in bulk. Repeating that brings the
 namespace up to date with the under store.
