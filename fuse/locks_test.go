@@ -10,17 +10,15 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/client/hostclient"
-	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // twoMounts returns two clients and the paths of one file on their mounts.
@@ -311,41 +309,131 @@ func TestDeadlock(t *testing.T) {
 	ok(t, (<-got).err)
 }
 
-// jumpingClock is a host whose clock can jump forward, as after a suspend.
-type jumpingClock struct {
-	host.Host
-	ahead atomic.Int64
+// A partition has two mounts of a cluster with a short session timeout, of which the one at here
+// can be cut off from the master.
+type partition struct {
+	link        proxy
+	c           *client.Client // that of here
+	here, there string
+	staging     string // that of here
 }
 
-func (j *jumpingClock) Now() time.Time { return j.Host.Now().Add(time.Duration(j.ahead.Load())) }
+const shortSession = 2 * time.Second
 
-// TestLostLocks checks that a handle that lost its lock returns EIO and its writes are not flushed,
-// while other handles and new opens work.
-func TestLostLocks(t *testing.T) {
-	_, masters := clusterOf(t, 1, 0)
-	h := &jumpingClock{Host: host.NewReal()}
-	c, err := hostclient.On(h, client.Config{
-		Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
+func newPartition(t *testing.T) *partition {
+	cluster, err := testcluster.Start(testcluster.Config{
+		Binary: testenv.Forebay(t), Dir: t.TempDir(), Masters: 1, Workers: 1, Capacity: "256MiB", RootURI: t.TempDir(),
+		MasterArgs: []string{"--set", "master.session.timeout=" + shortSession.String()},
 	})
-	ok(t, err)
-	t.Cleanup(func() { _ = c.Close() })
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { ok(t, cluster.Close()) })
+	ok(t, cluster.Ready(t.Context()))
 
-	path := filepath.Join(mount(t, c, Options{}), "f")
-	writeFile(t, path, "old")
-	writeFile(t, path+"2", "old")
-	locked, other := openFile(t, path), openFile(t, path+"2")
-	ok(t, unix.Flock(int(locked.Fd()), unix.LOCK_EX))
-	ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX), unix.Flock(int(other.Fd()), unix.LOCK_UN))
-	_, err = locked.WriteAt([]byte("new"), 0)
+	connect := func(address string) *client.Client {
+		c, err := cluster.Client(func(cfg *hostclient.Config) {
+			cfg.Masters = []string{address}
+			cfg.KeepAlive = shortSession / 8
+			cfg.MetadataCache = true
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		return c
+	}
+
+	p := &partition{staging: t.TempDir()}
+	p.c = connect(p.link.to(t, cluster.Masters()[0]))
+	p.here = mount(t, p.c, Options{StagingDir: p.staging})
+	p.there = mount(t, connect(cluster.Masters()[0]), Options{})
+	return p
+}
+
+// cutOff calls meanwhile while the mount at here is cut off, and its sessions have expired.
+func (p *partition) cutOff(meanwhile func()) {
+	p.link.Lock()
+	defer p.link.Unlock()
+	time.Sleep(2 * shortSession)
+	meanwhile()
+}
+
+// lockThere locks a file on the other mount, writes text if there is any, and closes the file.
+func (p *partition) lockThere(t *testing.T, name, text string) {
+	f := openFile(t, filepath.Join(p.there, name))
+	ok(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))
+	_, err := f.WriteAt([]byte(text), 0)
+	ok(t, err, f.Close())
+}
+
+// TestReclaimedLocks checks that the locks and writes of a mount outlast its sessions if no other
+// mount takes the locks, and that the locks then exclude other mounts again.
+func TestReclaimedLocks(t *testing.T) {
+	p := newPartition(t)
+	writeFile(t, filepath.Join(p.here, "old"), "")
+	large := strings.Repeat("x", 20<<20) // Its upload has begun before the partition.
+	texts := map[string]string{"old": "a", "new": "b", "large": large, "removed": "c"}
+	files := map[string]*os.File{}
+	for name, text := range texts {
+		f, err := os.OpenFile(filepath.Join(p.here, name), os.O_RDWR|os.O_CREATE, 0o644)
+		ok(t, err)
+		ok(t, unix.Flock(int(f.Fd()), unix.LOCK_EX))
+		_, err = f.WriteString(text)
+		ok(t, err)
+		files[name] = f
+	}
+	ok(t, os.Remove(filepath.Join(p.here, "removed")))
+
+	p.cutOff(func() {})
+	for name, f := range files {
+		_, err := f.WriteString("!")
+		wantErr(t, "write to "+name, err, nil)
+	}
+
+	other := openFile(t, filepath.Join(p.there, "old"))
+	wantErr(t, "another mount's lock", unix.Flock(int(other.Fd()), unix.LOCK_SH|unix.LOCK_NB), unix.EAGAIN)
+	ok(t, other.Close())
+
+	for name, f := range files {
+		wantErr(t, "close "+name, f.Close(), nil)
+		if got, err := os.ReadFile(filepath.Join(p.there, name)); name != "removed" && string(got) != texts[name]+"!" {
+			t.Errorf("%s has %d bytes, want %d: %v", name, len(got), len(texts[name])+1, err)
+		}
+	}
+}
+
+// TestLostLocks checks that a handle whose lock another mount has had returns EIO, even for cached
+// pages, and that its writes are not flushed. Other handles and new opens work.
+func TestLostLocks(t *testing.T) {
+	p := newPartition(t)
+	path := filepath.Join(p.here, "f")
+	for _, name := range []string{"f", "read", "kept"} {
+		writeFile(t, filepath.Join(p.here, name), "old")
+	}
+
+	locked, kept := openFile(t, path), openFile(t, filepath.Join(p.here, "kept"))
+	reader := openFile(t, filepath.Join(p.here, "read"))
+	ok(t, unix.Flock(int(locked.Fd()), unix.LOCK_EX), unix.Flock(int(kept.Fd()), unix.LOCK_EX))
+	ok(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH))
+	_, err := locked.WriteAt([]byte("new"), 0)
 	ok(t, err)
-	h.ahead.Store(int64(time.Minute))
+	_, err = reader.ReadAt(make([]byte, 3), 0)
+	ok(t, err)
+
+	p.cutOff(func() {
+		p.lockThere(t, "f", "")
+		p.lockThere(t, "read", "")
+	})
+
 	_, err = locked.WriteAt([]byte("new"), 0)
 	wantErr(t, "write under a lost lock", err, unix.EIO)
-	h.ahead.Store(0) // Reset the clock, because context deadlines are compared with real time.
+	_, err = reader.ReadAt(make([]byte, 3), 0)
+	wantErr(t, "read under a lost lock", err, unix.EIO)
 	wantErr(t, "fsync", locked.Sync(), unix.EIO)
 	wantErr(t, "lock", unix.Flock(int(locked.Fd()), unix.LOCK_EX), unix.EIO)
-	_, err = other.WriteAt([]byte("new"), 0)
-	wantErr(t, "write without a lock", err, nil)
+	_, err = kept.WriteAt([]byte("new"), 0)
+	wantErr(t, "write under a lock that no other mount took", err, nil)
 	wantErr(t, "close", locked.Close(), unix.EIO)
 
 	// Retry, because the kernel sends RELEASE after close has returned.
@@ -362,37 +450,9 @@ func TestLostLocks(t *testing.T) {
 		}
 	}
 
-	if got := c.Stats().LocksLost; got != 1 {
-		t.Errorf("locks were lost %d times", got)
+	if got := p.c.Stats().LocksLost; got != 2 {
+		t.Errorf("the locks of %d files were lost, want 2", got)
 	}
-}
-
-// TestReadsUnderLostLocks checks that a handle that lost its lock cannot keep reading from the page
-// cache.
-func TestReadsUnderLostLocks(t *testing.T) {
-	_, masters := clusterOf(t, 1, 0)
-	h := &jumpingClock{Host: host.NewReal()}
-	c, err := hostclient.On(h, client.Config{
-		Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-	})
-	ok(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-
-	path := filepath.Join(mount(t, c, Options{}), "f")
-	writeFile(t, path, "old")
-	f := openFile(t, path)
-	text := make([]byte, 3)
-	ok(t, unix.Flock(int(f.Fd()), unix.LOCK_SH))
-	_, err = f.ReadAt(text, 0)
-	ok(t, err)
-	h.ahead.Store(int64(time.Minute))
-	filelock.For(c).Losses()
-	h.ahead.Store(0)
-
-	for end := time.Now().Add(5 * time.Second); err == nil && time.Now().Before(end); {
-		_, err = f.ReadAt(text, 0)
-	}
-	wantErr(t, "read under a lost lock", err, unix.EIO)
 }
 
 // TestWhenLocksEnd checks that fcntl locks are released when the process closes any descriptor of
@@ -493,20 +553,15 @@ func TestLocalLocksAfterRemoteChange(t *testing.T) {
 // mount's writes, and are flushed if there were none. If the application has unlocked the file,
 // that happens before another mount gets the lock.
 func TestUnflushedUnderLostLocks(t *testing.T) {
-	good, masters := clusterOf(t, 1, 1)
-	h := &jumpingClock{Host: host.NewReal()}
-	c, err := hostclient.On(h, client.Config{
-		Masters: masters, Identity: dfs.Identity{User: "root"}, MetadataCache: true,
-	})
-	ok(t, err)
-	t.Cleanup(func() { _ = c.Close() })
-
-	staging := t.TempDir()
-	here, there := mount(t, c, Options{StagingDir: staging}), mount(t, good[0], Options{})
+	p := newPartition(t)
+	here := p.here
+	there := p.there
+	staging := p.staging
 	for _, test := range []struct {
 		name    string
 		unlocks bool
-		// Another mount writes without a lock before the loss, or with one afterwards.
+		// Another mount writes without a lock before the partition, or with one during
+		// it if the changes are preserved, and otherwise after it.
 		writesBefore, writesAfter bool
 		preserved                 bool
 	}{
@@ -530,17 +585,20 @@ func TestUnflushedUnderLostLocks(t *testing.T) {
 				writeFile(t, filepath.Join(there, test.name), "new")
 			}
 
-			h.ahead.Store(int64(time.Minute))
-			filelock.For(c).Losses()
-			h.ahead.Store(0)
-
 			want := "one"
-			if test.writesAfter {
+			write := func() {
 				want = "two"
-				other := openFile(t, filepath.Join(there, test.name))
-				ok(t, unix.Flock(int(other.Fd()), unix.LOCK_EX))
-				_, err = other.WriteAt([]byte("two"), 0)
-				ok(t, err, other.Close())
+				p.lockThere(t, test.name, want)
+			}
+
+			if test.preserved {
+				p.cutOff(write)
+			} else {
+				p.cutOff(func() {})
+				ok(t, unix.Flock(int(reader.Fd()), unix.LOCK_SH), unix.Flock(int(reader.Fd()), unix.LOCK_UN))
+			}
+			if test.writesAfter && !test.preserved {
+				write()
 			}
 
 			if test.preserved {

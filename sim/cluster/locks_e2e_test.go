@@ -23,7 +23,7 @@ type lockHolder struct {
 	by   *filelock.Handle
 }
 
-func (c *lockHolder) lost() bool { return filelock.For(c.cl).Lost(c.by) }
+func (c *lockHolder) lost() bool { return filelock.For(c.cl).State(c.by) != filelock.Held }
 
 // TestExclusiveLockUnderFaults checks that two programs never consider themselves holders of the
 // same exclusive lock while leaders crash and clients pause. Every program must acquire the lock

@@ -15,6 +15,7 @@ func TestMutualExclusion(t *testing.T) {
 		first, second  dfs.Lock
 		path           dfs.Path
 		lost, released bool
+		reclaimed      bool
 		want           int
 	}{
 		"two writers":       {first: write, second: write, path: "/f", want: 1},
@@ -23,13 +24,20 @@ func TestMutualExclusion(t *testing.T) {
 		"other bytes":       {first: write, second: dfs.Lock{Start: 10, End: 19}, path: "/f"},
 		"another file":      {first: write, second: write, path: "/g"},
 		"known to be lost":  {first: write, second: write, path: "/f", lost: true},
+		"reclaimed":         {first: write, second: write, path: "/f", lost: true, reclaimed: true, want: 1},
 		"released":          {first: write, second: write, path: "/f", released: true},
 	} {
 		o := MutualExclusion{Log: &Log{Now: func() time.Duration { return 0 }, Mix: func(string) {}}}
-		if release := o.Granted(&HeldLock{1, "/f", c.first, func() bool { return c.lost }}); c.released {
+		release := o.Granted(&HeldLock{Client: 1, Path: "/f", Lock: c.first, Lost: func() bool { return c.lost }})
+		if c.released {
 			release()
 		}
-		o.Granted(&HeldLock{2, c.path, c.second, func() bool { return false }})
+
+		o.Granted(&HeldLock{Client: 2, Path: c.path, Lock: c.second, Lost: func() bool { return false }})
+		if c.reclaimed {
+			c.lost = false
+		}
+		release()
 		if int(o.Log.Count) != c.want {
 			t.Errorf("%s: %d violations, want %d", name, o.Log.Count, c.want)
 		}

@@ -253,7 +253,7 @@ type Stats struct {
 	MetadataCacheHits   int64
 	MetadataCacheMisses int64
 	LockRequests        int64 // lock updates sent to a master
-	LocksLost           int64 // times that the client lost all its file locks
+	LocksLost           int64 // times that the client lost its locks on a file
 	AccessesNoted       int64 // reads reported to the master because they bypassed the workers
 
 	ReadBufferBytes     int64 // memory currently reserved for readahead

@@ -35,9 +35,9 @@ func testLockFile(t *testing.T) {
 					return
 				}
 
-				if n := inside.Add(1); n != 1 || filelock.For(cl).Lost(by) {
+				if n := inside.Add(1); n != 1 || filelock.For(cl).State(by) != filelock.Held {
 					t.Errorf("%d holders of the exclusive lock, lost = %v; want 1 and false",
-						n, filelock.For(cl).Lost(by))
+						n, filelock.For(cl).State(by) != filelock.Held)
 				}
 
 				time.Sleep(time.Millisecond)

@@ -196,7 +196,7 @@ func (m *Monitor) AddClient(c *client.Client) {
 		func() int64 { return c.Stats().MetadataCacheHits })
 	reg.Count("metadata_cache_misses_total", "Lookups that missed the client's metadata cache.",
 		func() int64 { return c.Stats().MetadataCacheMisses })
-	reg.Count("locks_lost_total", "Times that the client lost all of its file locks.",
+	reg.Count("locks_lost_total", "Times that the client lost its locks on a file to another client.",
 		func() int64 { return c.Stats().LocksLost })
 	reg.Count("readahead_bytes", "Memory reserved for readahead.", func() int64 { return c.Stats().ReadBufferBytes })
 }

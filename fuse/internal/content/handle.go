@@ -77,19 +77,26 @@ func (h *Handle) fail() {
 }
 
 // checkUsable returns EIO if the handle has lost a lock or its writes were discarded. It sets aside
-// the changes that were made under a lost lock.
+// the changes that were made under a lost lock. While the handle's locks have expired, it blocks.
 func (h *Handle) checkUsable() error {
 	if h.failed.Load() {
 		return syscall.EIO
 	}
 
 	f, env := h.file, h.file.env
-	if !h.hasLostLock() {
+	state := h.lockState()
+	for ; state == filelock.Expired; state = h.lockState() {
+		if err := f.awaitReclaim(); err != nil {
+			return err
+		}
+	}
+	if state == filelock.Held {
 		return nil
 	}
+
 	if lost := env.Client.Stats().LocksLost; env.loggedLockLosses.Swap(lost) != lost {
-		env.Log.Error("the masters were unreachable for too long and this mount lost its locks; "+
-			"locked files return EIO until they are reopened", "file", f.name())
+		env.Log.Error("another client took this mount's lock while the masters were unreachable; "+
+			"the file returns EIO until it is reopened", "file", f.name())
 	}
 
 	if h.Fence(filelock.For(env.Client).Losses()) {
@@ -98,10 +105,15 @@ func (h *Handle) checkUsable() error {
 	return syscall.EIO
 }
 
-func (h *Handle) hasLostLock() bool {
+func (h *Handle) lockState() filelock.State {
 	locker := h.locker.Load()
-	return locker != nil && filelock.For(h.file.env.Client).Lost(locker)
+	if locker == nil {
+		return filelock.Held
+	}
+	return filelock.For(h.file.env.Client).State(locker)
 }
+
+func (h *Handle) hasLostLock() bool { return h.lockState() == filelock.Lost }
 
 // Flush implements close(2) and fsync(2). See File.Flush.
 func (h *Handle) Flush() error {

@@ -121,7 +121,8 @@ func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 	r.By = h.locker.Load()
 	r.Wait = wait
 	r.Refresh = func() { f.locks.arrivals.Add(1) }
-	r.Lost = f.handleLostLocks
+	r.Expired = f.handleExpiredLocks
+	r.Removed = f.isRemoved
 	f.locks.used.Store(true)
 	if _, err := locks.Lock(ctx, r); err != nil {
 		return err
@@ -163,8 +164,7 @@ func (h *Handle) UnlockOwner(owner uint64) {
 // survive a crash, so a restarted daemon fails the handles that held one.
 func (h *Handle) recordLockOwner(owner lockOwner, holds bool) {
 	env := h.file.env
-	if locker := h.locker.Load(); env.Recovery == nil || locker == nil ||
-		(!holds && filelock.For(env.Client).Lost(locker)) {
+	if env.Recovery == nil || h.locker.Load() == nil || (!holds && h.hasLostLock()) {
 		return
 	}
 
@@ -212,7 +212,24 @@ func (f *File) setSafety(s safety) {
 // changing is held.
 func (f *File) isSafe() bool {
 	d := f.open.draft
-	return d.safety == safe && (!f.locks.used.Load() || d.lockLosses == filelock.For(f.env.Client).Losses())
+	if d.safety != safe || !f.locks.used.Load() {
+		return d.safety == safe
+	}
+
+	// The order matters, because a lost lock needs no reclaim.
+	locks := filelock.For(f.env.Client)
+	return !locks.NeedsReclaim(f.lockedInode()) && d.lockLosses == locks.Losses()
+}
+
+// awaitReclaim blocks until the file's expired locks, if there are any, are reclaimed or lost.
+func (f *File) awaitReclaim() error {
+	return filelock.For(f.env.Client).AwaitReclaim(context.Background(), f.lockedInode())
+}
+
+// isRemoved reports whether this mount has removed the file.
+func (f *File) isRemoved() bool {
+	_, err := f.env.Inodes.Path(f.kernelNode())
+	return dfs.IsKind(err, dfs.NotFound)
 }
 
 // Fence sets the file's changes aside if the client has lost a lock since they were made. losses is
@@ -229,9 +246,14 @@ func (h *Handle) Fence(losses int) bool {
 	return true
 }
 
-// handleLostLocks drops the kernel's pages, so that reads reach checkUsable and fail.
-func (f *File) handleLostLocks() {
+// handleExpiredLocks drops the kernel's pages, so that reads reach checkUsable. If the locks turn
+// out to be lost, it sets the changes aside.
+func (f *File) handleExpiredLocks() {
 	f.invalidatePages(f.kernelNode().ID, 0)
+	if f.awaitReclaim() != nil {
+		return
+	}
+
 	f.lock()
 	defer f.unlock()
 	_ = f.checkFlushable()
@@ -321,6 +343,9 @@ func (f *File) revive(s *dfs.FileStatus) error {
 func (f *File) checkFlushable() error {
 	if !f.isDirty() || f.isSafe() {
 		return nil
+	}
+	if err := f.awaitReclaim(); err != nil || f.isSafe() {
+		return err
 	}
 
 	d, locks := f.open.draft, filelock.For(f.env.Client)

@@ -306,7 +306,7 @@ func (r *restorer) finish() {
 	for _, reference := range r.references {
 		f := reference.file
 		if r.failed[f] {
-			f.handleLostLocks()
+			f.handleExpiredLocks()
 		}
 		f.dropOutdatedPages()
 

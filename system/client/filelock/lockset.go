@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/forebay/forebay/system/client/internal/metacache"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -38,7 +37,7 @@ func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Requ
 	w := &pendingLock{heldLock: heldLock{r.Lock, r.By}}
 	answered, err := m.serialized(ctx, f, func() error {
 		m.mu.Lock()
-		local := m.decidesLocked(f) || f.table.blocking(r.Lock) != nil
+		local := f.needsReclaim() || m.decidesLocked(f) || f.table.blocking(r.Lock) != nil
 		delegated := len(m.files) < maxFilesLocked/2 && !m.c.Host.Now().Before(f.contendedUntil)
 		m.mu.Unlock()
 		if local {
@@ -61,9 +60,9 @@ func (m *manager) request(ctx context.Context, c *Client, f *lockedFile, r *Requ
 	return err
 }
 
-// serialized runs update in a new goroutine while holding f.updateMu. If ctx ends first, it returns
-// false and update runs to completion.
-func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() error) (answered bool, err error) {
+// serialized calls run in a new goroutine while holding f.updateMu. If ctx ends first, it returns
+// false and run continues to completion.
+func (m *manager) serialized(ctx context.Context, f *lockedFile, run func() error) (answered bool, err error) {
 	if err := f.updateMu.Lock(ctx); err != nil {
 		return true, err
 	}
@@ -75,7 +74,7 @@ func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() e
 	var failed error
 	ended := m.c.Host.NewEvent()
 	m.c.Host.Go("update-locks", func() {
-		failed = update()
+		failed = run()
 		f.updateMu.Unlock()
 		m.release(f)
 		ended.Set()
@@ -93,12 +92,12 @@ func (m *manager) serialized(ctx context.Context, f *lockedFile, update func() e
 func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegated bool) error {
 	m.cache.EnsureStream()
 	for {
-		s, generation, err := m.currentSession(c)
+		s, err := m.currentSession()
 		if err != nil {
 			return err
 		}
 
-		op, syncData, err := m.lockSetOf(f, w, delegated)
+		u, syncData, err := m.lockSetOf(f, w, delegated)
 		if err != nil {
 			return err
 		}
@@ -106,93 +105,50 @@ func (m *manager) sendLockSet(c *Client, f *lockedFile, w *pendingLock, delegate
 			syncData()
 		}
 
-		sentAt := m.c.Host.Now()
-		result, err := m.send(c, s, op)
+		u.session = s
+		u.sentAt = m.c.Host.Now()
+		result, err := m.send(c, s, u.op)
 		if dfs.IsKind(err, dfs.SessionExpired) {
 			m.c.Sessions[session.Batched].Forget(s)
 			continue
 		}
 
-		if done, err := m.applyResponse(f, w, generation, sentAt, result, err); done {
+		if done, err := m.applyResponse(f, w, u, result, err); done {
 			return err
 		}
 	}
 }
 
-// currentSession returns the session in which this client holds its locks. If the master may still
-// record locks that the client has lost, it first releases them there.
-func (m *manager) currentSession(c *Client) (s *session.Session, generation int, err error) {
-	for {
-		s, err = m.c.Sessions[session.Batched].Get(m.c.Context)
-		if err != nil {
-			return nil, 0, err
-		}
-
-		m.mu.Lock()
-		if m.session != s {
-			if m.session != nil {
-				m.loseLocked()
-			}
-			m.session, m.orphaned = s, false
-			m.unsettled = nil
-		}
-
-		remaining, generation := m.orphaned, m.generation
-		m.mu.Unlock()
-
-		if !remaining {
-			return s, generation, nil
-		}
-		if err := m.clear(c, s); err != nil {
-			return nil, 0, err
-		}
-	}
-}
-
-// clear releases all locks that the master has for s. It first waits for the writes that were made
-// under them, which must not take effect after the next holder has read the file.
-func (m *manager) clear(c *Client, s *session.Session) error {
-	if err := m.clearing.Lock(m.c.Context); err != nil {
-		return err
-	}
-	defer m.clearing.Unlock()
-
-	m.mu.Lock()
-	remaining, generation := m.orphaned && m.session == s, m.generation
-	var unsettled []func()
-	if remaining {
-		unsettled, m.unsettled = m.unsettled, nil
-	}
-	m.mu.Unlock()
-
-	if !remaining {
-		return nil
-	}
-	for _, settle := range unsettled {
-		settle()
-	}
-
-	_, err := m.send(c, s, &pb.LockFile{})
-	if dfs.IsKind(err, dfs.SessionExpired) {
-		m.c.Sessions[session.Batched].Forget(s)
-		return nil
+// currentSession returns the session in which this client holds its locks. The locks of an earlier
+// session have expired.
+func (m *manager) currentSession() (*session.Session, error) {
+	s, err := m.c.Sessions[session.Batched].Get(m.c.Context)
+	if err != nil {
+		return nil, err
 	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
-	if err == nil && generation == m.generation {
-		m.orphaned = false
+	if m.session != s {
+		m.session = s
+		m.endLeaseLocked()
 	}
-	return err
+	return s, nil
+}
+
+// An update is a request that replaces a file's lock set at the master.
+type update struct {
+	op      *pb.LockFile
+	losses  int // the file's losses when op was built
+	session *session.Session
+	sentAt  time.Time
 }
 
 // lockSetOf builds the request that updates the master's record of the locks on f. The request
 // lists all locks, so it is idempotent. If syncData is not nil, the request releases or downgrades
 // a lock, and the caller must call syncData before sending it.
-func (m *manager) lockSetOf(
-	f *lockedFile, w *pendingLock, delegated bool,
-) (op *pb.LockFile, syncData func(), err error) {
+func (m *manager) lockSetOf(f *lockedFile, w *pendingLock, delegated bool) (_ *update, syncData func(), err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
@@ -201,7 +157,7 @@ func (m *manager) lockSetOf(
 	}
 
 	table := f.table
-	op = &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Delegate: delegated}
+	op := &pb.LockFile{Path: string(f.path), Inode: uint64(f.id), Delegate: delegated, Held: f.recorded}
 	weakened := f.excess
 
 	if w != nil && w.lost() {
@@ -209,7 +165,7 @@ func (m *manager) lockSetOf(
 			return nil, nil, errLostLock
 		}
 		// The client lost its locks while the request for w was in flight. The master may have
-		// granted w after it cleared the lost locks, so send it a lock set without w.
+		// granted w, so send it a lock set without w.
 		w.abandoned = true
 	}
 
@@ -231,7 +187,7 @@ func (m *manager) lockSetOf(
 	if weakened {
 		syncData = f.syncData
 	}
-	return op, syncData, nil
+	return &update{op: op, losses: f.losses}, syncData, nil
 }
 
 // send executes op, retrying through timeouts until its outcome is known. Otherwise a delayed
@@ -243,6 +199,7 @@ func (m *manager) send(c *Client, s *session.Session, op *pb.LockFile) (*pb.Resu
 	}
 	defer slots.Release(1)
 
+	op.Key = m.key
 	m.c.Counters.LockRequests.Add(1)
 	sequence := s.Begin()
 	defer s.End(sequence)
@@ -256,42 +213,45 @@ func (m *manager) send(c *Client, s *session.Session, op *pb.LockFile) (*pb.Resu
 	}
 }
 
-// applyResponse applies the master's response to a lock update. sentAt and generation are the time
-// and the value of m.generation when the update was sent. done is false if the update must be sent
-// again. The lease is counted from sentAt, so that it expires at the client before it does at the
-// master.
+// applyResponse applies the master's response to u. done is false if the update must be sent again.
 func (m *manager) applyResponse(
-	f *lockedFile, w *pendingLock, generation int, sentAt time.Time, result *pb.Result, err error,
+	f *lockedFile, w *pendingLock, u *update, result *pb.Result, err error,
 ) (done bool, _ error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 
+	m.expireLocked()
 	f.responses++
+
 	switch {
 	case err != nil:
 		// After an error, the master may record locks that the client does not hold, so another
 		// update is needed. That update is harmless if the master has no such locks.
 		f.excess = true
 		return true, err
-	case m.generation != generation:
+	case f.losses != u.losses:
+		return false, nil
+	case result.LocksGone && f.expired:
+		m.loseLocked(f)
+		return false, nil
+	case result.LocksGone: // The lease has held, so the file was removed. The next response says so.
+		f.recorded = false
 		return false, nil
 	}
 
-	m.renewed = sentAt
-	m.lease = time.Duration(result.LeaseNs)
-	if m.expireLocked() { // The response arrived so late that its lease has already expired.
+	isEmpty := len(u.op.Locks) == 0 && !result.LockDelegated
+	if isEmpty { // Nothing is left to reclaim, however old the response is.
+		f.recorded = false
+		f.delegated = false
+		m.settleLocked(f)
+	}
+	if !m.extendLocked(u.session, u.sentAt, time.Duration(result.LeaseNs)) {
 		return false, nil
 	}
 
+	f.recorded = !isEmpty
 	f.delegated = result.LockDelegated
-	if !m.renewing {
-		m.renewing = true
-		m.c.Host.Go("renew-lock-lease", m.keepAlive)
-	}
-	if !m.watching {
-		m.watching = true
-		m.c.Host.Go("watch-lock-lease", m.watchLease)
-	}
+	m.settleLocked(f)
 	if w == nil {
 		return true, nil
 	}
@@ -393,62 +353,6 @@ func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event
 	return ended
 }
 
-// keepAlive renews the lock lease and gives idle delegations back to the master. It runs for as
-// long as any file is locked or delegated.
-func (m *manager) keepAlive() {
-	for {
-		m.mu.Lock()
-		m.expireLocked()
-
-		s, every := m.session, m.lease/renewalsPerLease
-		if every <= 0 || len(m.files) == 0 {
-			m.renewing = false
-			m.mu.Unlock()
-			return
-		}
-		m.mu.Unlock()
-
-		if m.c.Host.Sleep(m.c.Context, every) != nil {
-			return
-		}
-
-		sentAt := m.c.Host.Now()
-		err := m.c.Sessions[session.Batched].Renew(s)
-
-		m.mu.Lock()
-		switch {
-		case m.session != s:
-		case err == nil:
-			m.renewed = sentAt
-		case dfs.IsKind(err, dfs.SessionExpired):
-			m.loseLocked()
-		}
-		m.mu.Unlock()
-		m.returnIdle(delegationIdleTime)
-	}
-}
-
-// watchLease detects the expiry of the lease on time, even while keepAlive is blocked.
-func (m *manager) watchLease() {
-	for {
-		m.mu.Lock()
-		m.expireLocked()
-
-		if m.lease <= 0 || len(m.files) == 0 {
-			m.watching = false
-			m.mu.Unlock()
-			return
-		}
-
-		remaining := m.renewed.Add(time.Duration(float64(m.lease) * metacache.LeaseFraction)).Sub(m.c.Host.Now())
-		m.mu.Unlock()
-
-		if m.c.Host.Sleep(m.c.Context, max(remaining, time.Millisecond)) != nil {
-			return
-		}
-	}
-}
-
 // returnIdle gives back to the master all delegations that have been unused for at least idle. The
 // result has one event per delegation, which is set on completion.
 func (m *manager) returnIdle(idle time.Duration) (ended []host.Event) {
@@ -496,6 +400,10 @@ func (c *Client) Holder(ctx context.Context, r Request) (*dfs.HeldLock, error) {
 	defer cancel()
 
 	for began, polls := c.m.c.Host.Now(), 0; ; {
+		if err := c.AwaitReclaim(ctx, r.File); err != nil {
+			return nil, err
+		}
+
 		m.mu.Lock()
 		m.expireLocked()
 		f.path, f.unlinked = r.Path, r.Path == ""
@@ -578,8 +486,8 @@ func (c *Client) LockedByOthers(ctx context.Context, path dfs.Path) (bool, error
 	return slices.ContainsFunc(all, func(h dfs.HeldLock) bool { return !c.m.ownsSession(h.Session) }), err
 }
 
-// LockFile blocks until it has a flock lock on the named file. The lock is held until unlock is
-// called, or until Lost(by) reports true.
+// LockFile blocks until it has a flock lock on the named file. The lock lasts until unlock is
+// called, but excludes other clients only while State(by) is Held.
 func (c *Client) LockFile(ctx context.Context, path dfs.Path, exclusive bool) (by *Handle, unlock func(), err error) {
 	s, err := c.view.Stat(ctx, path, nil)
 	if err != nil {

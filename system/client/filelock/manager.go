@@ -3,14 +3,16 @@
 //
 // The master gives a client a delegation for a file that no other client wants to lock. The client
 // then grants locks on that file from memory. When another client asks, the master calls the
-// delegation back, and the holder reports its locks. All locks depend on a lease, and are lost if
-// the client cannot reach the masters in time.
+// delegation back, and the holder reports its locks.
+//
+// All locks depend on a lease, and expire if the client cannot reach the masters in time. Other
+// clients can then take them. Once it reaches the masters again, the client reclaims the locks of
+// each file on which no other client has had a conflicting lock, and loses the rest.
 package filelock
 
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -56,7 +58,10 @@ const (
 )
 
 // Handle identifies the open file through which locks are taken. The zero value is ready to use.
-type Handle struct{ lost atomic.Bool }
+type Handle struct {
+	lost atomic.Bool
+	file dfs.InodeID // guarded by manager.mu
+}
 
 // Request describes a lock to acquire.
 type Request struct {
@@ -72,9 +77,11 @@ type Request struct {
 	// called after each lock request that went to the master, and no lock on the file is granted
 	// until it returns.
 	Refresh func()
-	// Lost, if set, is called in a new goroutine when held locks on the file are lost. The client
-	// does not release them at the master until it returns, so it can wait for a write in flight.
-	Lost func()
+	// Expired, if set, is called in a new goroutine when held locks on the file expire.
+	Expired func()
+	// Removed, if set, reports whether this client has removed the file. Its locks then concern no
+	// other client, and need not be reclaimed.
+	Removed func() bool
 }
 
 // ErrDeadlock is wrapped in the error of a request that would deadlock.
@@ -82,7 +89,7 @@ var ErrDeadlock = errors.New("deadlock")
 
 // errLostLock is returned for a Handle that has lost its locks.
 var errLostLock = dfs.Errorf(dfs.SessionExpired, "lock", "",
-	"this client could not reach the masters for too long and has lost its locks: open the file again")
+	"another client took the lock while this one could not reach the masters: open the file again")
 
 // manager holds all locks of one client. It maintains these invariants:
 //
@@ -92,6 +99,8 @@ var errLostLock = dfs.Errorf(dfs.SessionExpired, "lock", "",
 //     next is sent. An abandoned request runs to completion and is then undone.
 //   - Locks expire here before they expire at the master, because the lease is counted from an
 //     earlier moment.
+//   - No request recreates a lock set that the master has deleted, so a set that the master still
+//     has was never overridden.
 //   - Data written under a lock is flushed before the master learns that the lock was released.
 //
 // mu is never held during an RPC or a wait.
@@ -99,16 +108,15 @@ type manager struct {
 	cache *metacache.Cache // provides the callback stream
 	c     *session.Conn
 	view  *Client // the identity used for background requests
+	key   uint64  // see pb.LockFile.Key
 
 	mu         sync.Mutex
 	files      map[dfs.InodeID]*lockedFile
 	session    *session.Session // the session in which the master records the locks
 	renewed    time.Time
 	lease      time.Duration
-	generation int         // incremented whenever all locks are lost
-	orphaned   bool        // the master may still record locks that this client has lost
-	unsettled  []func()    // each blocks until the writes to one file may no longer need a lost lock
-	clearing   *host.Mutex // held while lost locks are released at the master
+	losses     int  // the number of times that a file's locks or delegation were lost
+	reclaiming bool // reclaimExpired is running
 	renewing   bool
 	watching   bool // watchLease is running
 	waiting    map[uint64][]*lockWait
@@ -122,6 +130,8 @@ type lockedFile struct {
 	users          int         // reference count
 	table          lockTable
 	delegated      bool // the client may grant locks without the master
+	recorded       bool // the master has a lock set or a delegation of this client
+	expired        bool // the lease has expired since the master last confirmed that
 	unlinked       bool // the file has no path, so no other client can lock it
 	excess         bool // the master still records locks that were released here
 	returning      bool
@@ -129,7 +139,11 @@ type lockedFile struct {
 	contendedUntil time.Time  // request no delegation until then
 	changed        host.Event // set and replaced when a lock may have become free
 	syncData       func()
-	lost           func()
+	onExpiry       func()
+	isRemoved      func() bool
+	expiries       int   // incremented whenever the lease expires
+	losses         int   // incremented whenever the file's locks are lost
+	reclaimErr     error // why the last attempt to reclaim the expired locks failed
 	// responses counts the master's responses for this file. refreshed is the value that responses
 	// had when the last completed Request.Refresh began. If they differ, cached data may be stale.
 	responses, refreshed uint64
@@ -138,8 +152,8 @@ type lockedFile struct {
 
 func newLockManager(c *session.Conn, cache *metacache.Cache) *manager {
 	m := &manager{
-		c: c, cache: cache, files: map[dfs.InodeID]*lockedFile{}, clearing: host.NewMutex(c.Host),
-		waiting: map[uint64][]*lockWait{},
+		c: c, cache: cache, files: map[dfs.InodeID]*lockedFile{}, waiting: map[uint64][]*lockWait{},
+		key: c.Host.Rand().Uint64() | 1,
 	}
 	m.view = &Client{m, c.As(c.Config.Identity)}
 	cache.OnLockCallback(m.onCallback)
@@ -181,7 +195,7 @@ func (m *manager) release(f *lockedFile) {
 
 // forgetLocked drops f if it has no state left.
 func (m *manager) forgetLocked(f *lockedFile) {
-	if f.users == 0 && len(f.table) == 0 && !f.delegated {
+	if f.users == 0 && len(f.table) == 0 && !f.delegated && !f.expired {
 		delete(m.files, f.id)
 	}
 }
@@ -195,85 +209,6 @@ func (m *manager) decidesLocked(f *lockedFile) bool {
 func (f *lockedFile) wakeLocked(h host.Host) {
 	f.changed.Set()
 	f.changed = h.NewEvent()
-}
-
-// loseLocked drops all locks and delegations that depend on the master.
-func (m *manager) loseLocked() {
-	m.generation++
-	m.orphaned, m.lease = true, 0
-	lost := false
-	for _, id := range slices.Sorted(maps.Keys(m.files)) {
-		f := m.files[id]
-		if f.unlinked {
-			continue
-		}
-
-		for _, h := range f.table {
-			lost = true
-			if h.by != nil {
-				h.by.lost.Store(true)
-			}
-		}
-
-		if len(f.table) > 0 && f.lost != nil {
-			m.unsettled = append(m.unsettled, m.reportLoss(f.lost))
-		} else if len(f.table) == 0 && f.syncData != nil {
-			m.unsettled = append(m.unsettled, f.syncData)
-		}
-
-		f.table = nil
-		f.delegated = false
-		f.excess = false
-		f.wakeLocked(m.c.Host)
-		m.forgetLocked(f)
-	}
-
-	if lost {
-		m.c.Counters.LocksLost.Add(1)
-	}
-}
-
-// reportLoss calls lost in a new goroutine, and returns a function that waits for it.
-func (m *manager) reportLoss(lost func()) (wait func()) {
-	done := m.c.Host.NewEvent()
-	m.c.Host.Go("report-lost-locks", func() {
-		defer done.Set()
-		lost()
-	})
-	return func() { _ = done.Wait(m.c.Context) }
-}
-
-// expireLocked reports whether the lock lease has expired, and if so drops all locks. It then
-// releases them at the master in the background, since the session may still be alive there.
-func (m *manager) expireLocked() bool {
-	if m.lease <= 0 ||
-		(metacache.Span{
-			From: m.renewed, Length: time.Duration(float64(m.lease) * metacache.LeaseFraction),
-		}).Holds(m.c.Host.Now()) {
-		return false
-	}
-	m.loseLocked()
-	m.c.Host.Go("clear-lost-locks", func() { _, _, _ = m.currentSession(m.view) })
-	return true
-}
-
-// Lost reports whether an open file, the argument by, has lost a lock. If so, the file should no
-// longer be used for I/O.
-func (c *Client) Lost(by *Handle) bool {
-	m := c.m
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.expireLocked()
-	return by.lost.Load()
-}
-
-// Losses returns how many times this client has lost its locks and delegations.
-func (c *Client) Losses() int {
-	m := c.m
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.expireLocked()
-	return m.generation
 }
 
 // Lock acquires a lock. viaMaster reports that the master was involved, so that other clients may
@@ -298,6 +233,12 @@ func (c *Client) Lock(ctx context.Context, r Request) (viaMaster bool, err error
 	tried := false
 	for {
 		changed, blocked, err := m.grantLocally(f, &r)
+		if errors.Is(err, errExpired) {
+			if err = c.AwaitReclaim(ctx, r.File); err == nil {
+				continue
+			}
+		}
+
 		if err == nil && changed == nil {
 			m.refresh(f, &r)
 		}
@@ -372,6 +313,10 @@ var errBlocked = dfs.Errorf(dfs.Conflict, "lock", "", "another process holds a c
 // local lock conflicts.
 var errDecidedLocally = errors.New("decided locally")
 
+// errExpired means that no lock on the file can be granted until its expired locks are reclaimed or
+// lost.
+var errExpired = errors.New("expired")
+
 // grantLocally grants the lock if the master is not needed, and then returns a nil event. Otherwise
 // it returns the event to wait for, and whether a local lock is in the way.
 func (m *manager) grantLocally(f *lockedFile, r *Request) (changed host.Event, blocked bool, err error) {
@@ -389,8 +334,18 @@ func (m *manager) grantLocally(f *lockedFile, r *Request) (changed host.Event, b
 	if r.Sync != nil {
 		f.syncData = r.Sync
 	}
-	if r.Lost != nil {
-		f.lost = r.Lost
+	if r.Expired != nil {
+		f.onExpiry = r.Expired
+	}
+	if r.Removed != nil {
+		f.isRemoved = r.Removed
+	}
+	if r.By != nil {
+		r.By.file = f.id
+	}
+
+	if f.needsReclaim() {
+		return nil, false, errExpired
 	}
 	if f.table.blocking(r.Lock) != nil {
 		return f.changed, true, nil

@@ -43,8 +43,8 @@ func exclusive(owner uint64, wait bool) Request {
 	}
 }
 
-// TestExpiredGrantIsIgnored checks that a grant that arrives after its lease has expired is cleared
-// and requested again.
+// TestExpiredGrantIsIgnored checks that a grant that arrives after its lease has expired is
+// requested again.
 func TestExpiredGrantIsIgnored(t *testing.T) {
 	var got []string
 	withLockMaster(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
@@ -55,10 +55,10 @@ func TestExpiredGrantIsIgnored(t *testing.T) {
 		return &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil
 	}, func(_ host.Host, c *Client) {
 		r := exclusive(1, true)
-		if viaMaster, err := c.Lock(context.Background(), r); !viaMaster || err != nil || c.Lost(r.By) {
-			t.Errorf("Lock = %v, %v, lost = %v; want true, nil, false", viaMaster, err, c.Lost(r.By))
+		if viaMaster, err := c.Lock(context.Background(), r); !viaMaster || err != nil || c.State(r.By) != Held {
+			t.Errorf("Lock = %v, %v, state = %v; want true, nil, Held", viaMaster, err, c.State(r.By))
 		}
-		if want := []string{"0 0", "7 1"}; len(got) < 3 || !slices.Equal(got[len(got)-2:], want) {
+		if want := []string{"7 1", "7 1"}; len(got) < 2 || !slices.Equal(got[len(got)-2:], want) {
 			t.Errorf("the master received %q, want it to end with %q", got, want)
 		}
 	})
@@ -392,11 +392,7 @@ func TestRequestDuringLockLoss(t *testing.T) {
 		if len(l.Locks) == 2 {
 			_ = h.Sleep(context.Background(), time.Second)
 		}
-		if l.Inode != 0 {
-			// The request that clears all locks has no inode. Ignore it, as if it had reached the
-			// master before the request for the second lock.
-			held = len(l.Locks)
-		}
+		held = len(l.Locks)
 		return &pb.Result{LeaseNs: int64(30 * time.Second)}, nil
 	}, func(h host.Host, c *Client) {
 		ctx := context.Background()
@@ -417,12 +413,9 @@ func TestRequestDuringLockLoss(t *testing.T) {
 		m := c.m
 
 		m.mu.Lock()
-		m.loseLocked()
+		m.loseLocked(m.files[r.File])
 		m.mu.Unlock()
 
-		if _, _, err := m.currentSession(c); err != nil {
-			t.Error(err)
-		}
 		if _ = h.Sleep(ctx, time.Minute); !dfs.IsKind(second, dfs.SessionExpired) || held != 0 {
 			t.Errorf("second Lock = %v and the master has %d locks; want SessionExpired and 0", second, held)
 		}
@@ -460,9 +453,9 @@ func TestLocalGrantsWaitForRefresh(t *testing.T) {
 	})
 }
 
-// TestLossIsNoticed checks that an idle client that cannot reach the masters loses its locks before
-// the master's lease ends.
-func TestLossIsNoticed(t *testing.T) {
+// TestExpiryIsNoticed checks that the locks of an idle client that cannot reach the masters expire
+// before the master's lease ends.
+func TestExpiryIsNoticed(t *testing.T) {
 	silent := func(ctx context.Context, b *pb.OperationBatch) (*pb.ResultBatch, error) {
 		switch {
 		case clienttest.IsOpenSession(b.Operations[0]):
@@ -481,48 +474,57 @@ func TestLossIsNoticed(t *testing.T) {
 			began := h.Now()
 			lost := time.Duration(0)
 			r := exclusive(1, false)
-			r.Lost = func() { lost = h.Now().Sub(began) }
+			r.Expired = func() { lost = h.Now().Sub(began) }
 			if _, err := c.Lock(context.Background(), r); err != nil {
 				t.Error(err)
 			}
 			if _ = h.Sleep(context.Background(), time.Minute); lost < 20*time.Second || lost >= 30*time.Second {
-				t.Errorf("keep-alive %v: lock loss was detected after %v, want 20s to 30s", keepAlive, lost)
+				t.Errorf("keep-alive %v: the expiry was detected after %v, want 20s to 30s", keepAlive, lost)
 			}
 		})
 	}
 }
 
-// TestLostLocksOutlastWrites checks that the master keeps a lost lock or delegation until the
-// writes that were made under it have ended.
-func TestLostLocksOutlastWrites(t *testing.T) {
-	for _, held := range []bool{true, false} {
-		written, cleared := false, false
-		decide := func(_ host.Host, l *pb.LockFile) (*pb.Result, error) {
-			if l.Inode == 0 {
-				cleared = true
-				if !written {
-					t.Errorf("held %v: the lock was released during a write", held)
-				}
-			}
-			return &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}, nil
+// TestExpiredLocks checks that expired locks block their users until the master has answered, and
+// are then held or lost file by file. A file that this client has removed keeps its locks.
+func TestExpiredLocks(t *testing.T) {
+	const kept, taken, removed = 1, 2, 3
+	withLockMaster(t, func(h host.Host, l *pb.LockFile) (*pb.Result, error) {
+		result := &pb.Result{LockDelegated: true, LeaseNs: int64(30 * time.Second)}
+		if len(l.Reclaim) > 0 {
+			_ = h.Sleep(context.Background(), 5*time.Second)
+			result.Reclaimed = []uint64{kept}
 		}
-
-		withLockMaster(t, decide, func(h host.Host, c *Client) {
-			ctx := context.Background()
+		return result, nil
+	}, func(h host.Host, c *Client) {
+		ctx := context.Background()
+		handles := map[dfs.InodeID]*Handle{}
+		for id := dfs.InodeID(kept); id <= removed; id++ {
 			r := exclusive(1, false)
-			r.Lost = func() { written = h.Sleep(ctx, time.Second) == nil }
-			r.Sync = r.Lost
+			r.File = id
+			r.Removed = func() bool { return id == removed }
+			handles[id] = r.By
 			if _, err := c.Lock(ctx, r); err != nil {
 				t.Error(err)
 			}
-			if !held {
-				c.Unlock(ctx, r.File, r.Lock)
-			}
+		}
 
-			c.m.renewed = h.Now().Add(-time.Hour)
-			if losses := c.Losses(); h.Sleep(ctx, 2*time.Second) != nil || losses != 1 || !cleared {
-				t.Errorf("held %v: %d losses, released: %v", held, losses, cleared)
+		began := h.Now()
+		c.m.renewed = began.Add(-time.Hour)
+		if got := c.State(handles[kept]); got != Expired {
+			t.Errorf("after the lease, the state is %v", got)
+		}
+
+		r := exclusive(2, false)
+		r.File, r.Flock = kept, true
+		if _, err := c.Lock(ctx, r); err != nil || h.Now().Sub(began) < 5*time.Second {
+			t.Errorf("a lock under an expired delegation returned %v after %v", err, h.Now().Sub(began))
+		}
+
+		for id, want := range map[dfs.InodeID]State{kept: Held, taken: Lost, removed: Held} {
+			if got := c.State(handles[id]); got != want {
+				t.Errorf("file %d: the state is %v, want %v", id, got, want)
 			}
-		})
-	}
+		}
+	})
 }

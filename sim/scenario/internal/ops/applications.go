@@ -51,7 +51,7 @@ func lock(ctx context.Context, u *user.User) error {
 
 	granted := u.Run.World.Sched.Elapsed()
 	lost := func() bool {
-		return filelock.For(u.Client).Lost(r.By) ||
+		return filelock.For(u.Client).State(r.By) != filelock.Held ||
 			state.ActiveAt(max(u.Run.Faults.DriftUntil, u.Run.Faults.JumpUntil), granted-u.Run.Spec.LockLease())
 	}
 	release := u.Run.Exclusion.Granted(&oracle.HeldLock{Client: u.ID, Path: p, Lock: l, Lost: lost})

@@ -44,6 +44,19 @@ func (e *Evaluator) Bootstrap(ctx context.Context, owner, group, member, address
 	return t.Wait(ctx)
 }
 
+// SetAddress records the client address of a member of the journal, and waits until that is
+// applied.
+func (e *Evaluator) SetAddress(ctx context.Context, member, address string) error {
+	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
+		t.putRecord(inodestore.TableMeta, []byte(metaAddress+member), []byte(address))
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return t.Wait(ctx)
+}
+
 // numbersSince is the time that corresponds to the number 0 in skipUsedNumbers. IDs stay below
 // 2^53, the limit of many JSON parsers, for 285 years from then.
 var numbersSince = time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -24,9 +24,6 @@ func (t *Proposal) Result() (id dfs.InodeID, version uint64, count int64) {
 	return t.result.inode, t.result.version, t.result.count
 }
 
-// LockDelegated reports whether a proposal of LockFile has given its session a delegation.
-func (t *Proposal) LockDelegated() bool { return t.result.count == 1 }
-
 // Create creates a file with an open write or, with op.Overwrite, opens a new version of an
 // existing file. The file is visible at once, and keeps its previous length and version until
 // Complete. With op.Empty it is complete immediately, and with op.Readable it looks so. With

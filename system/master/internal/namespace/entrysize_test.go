@@ -110,8 +110,8 @@ func testCloseLargeSession(t *testing.T) {
 	if err := l.e.CloseSession(background, closing.Session); err != nil {
 		t.Fatal(err)
 	}
-	if l.tee.HasSession(closing.Session) || len(l.e.Lockers()) != 1 {
-		t.Errorf("the session or its locks remain: %v", l.e.Lockers())
+	if active, _ := l.e.Lockers(); l.tee.HasSession(closing.Session) || len(active) != 1 {
+		t.Errorf("the session or its locks remain: %v", active)
 	}
 
 	for _, p := range paths {

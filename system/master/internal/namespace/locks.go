@@ -21,8 +21,9 @@ const (
 )
 
 var (
-	probeLocksExpire = host.NewProbe("a session's locks expire")
-	probeLockRefused = host.NewProbe("a lock is refused")
+	probeLocksExpire    = host.NewProbe("a session's locks expire")
+	probeLocksReclaimed = host.NewProbe("a client reclaims expired locks")
+	probeLockRefused    = host.NewProbe("a lock is refused")
 )
 
 // lockSet is one session's locks on a file. The client tracks which of its processes holds each
@@ -31,23 +32,42 @@ var (
 // A session can instead have a delegation, which lets the client grant locks on the file locally;
 // no other session then has a lockSet for that file. The locks of different sessions never
 // conflict, as defined by dfs.Lock.
+//
+// The sets of a silent or closed session have expired. Such a set blocks nothing, and is deleted
+// when another session is granted a conflicting lock. So for as long as it exists, no other client
+// has held such a lock, and its client can safely reclaim it.
 type lockSet struct {
 	session   dfs.SessionID
+	key       uint64 // the client's secret; see proto.LockFile
+	expired   bool
 	mount     dfs.MountID // the under-store mount in which the file was locked, or 0
 	delegated bool        // the client grants locks locally, and locks is empty
 	locks     []dfs.Lock
 }
+
+// belongsTo reports whether s is the set of a client that has the given session and key.
+func (s lockSet) belongsTo(session dfs.SessionID, key uint64) bool {
+	return s.session == session || (key != 0 && s.key == key)
+}
+
+// isActive reports whether s has not expired.
+func (s lockSet) isActive() bool { return !s.expired }
 
 // lockTable holds the applied and proposed lock sets of all files. It is updated from the effects
 // of successful evaluations. Evaluator.mu guards it.
 type lockTable struct {
 	files    map[dfs.InodeID][]lockSet
 	sessions map[dfs.SessionID]map[dfs.InodeID]bool
+	active   map[dfs.SessionID]int // the number of a session's sets that have not expired
 }
 
-// loadLocks reads the lock table from the applied state, skipping sessions that no longer exist.
+// loadLocks reads the lock table from the applied state, skipping the active sets of sessions that
+// no longer exist.
 func (m *StateMachine) loadLocks() (*lockTable, error) {
-	t := &lockTable{files: map[dfs.InodeID][]lockSet{}, sessions: map[dfs.SessionID]map[dfs.InodeID]bool{}}
+	t := &lockTable{
+		files: map[dfs.InodeID][]lockSet{}, sessions: map[dfs.SessionID]map[dfs.InodeID]bool{},
+		active: map[dfs.SessionID]int{},
+	}
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 
@@ -59,7 +79,7 @@ func (m *StateMachine) loadLocks() (*lockTable, error) {
 			return false
 		}
 		t.set(dfs.InodeID(keyID(key)), slices.DeleteFunc(sets, func(s lockSet) bool {
-			return m.sessions.byID[s.session] == nil
+			return s.isActive() && m.sessions.byID[s.session] == nil
 		}))
 		return true
 	})
@@ -81,6 +101,13 @@ func (t *lockTable) note(e *effect) {
 // set replaces the lock sets of a file.
 func (t *lockTable) set(id dfs.InodeID, sets []lockSet) {
 	for _, s := range t.files[id] {
+		if s.isActive() {
+			t.active[s.session]--
+		}
+		if t.active[s.session] == 0 {
+			delete(t.active, s.session)
+		}
+
 		delete(t.sessions[s.session], id)
 		if len(t.sessions[s.session]) == 0 {
 			delete(t.sessions, s.session)
@@ -98,6 +125,9 @@ func (t *lockTable) set(id dfs.InodeID, sets []lockSet) {
 			t.sessions[s.session] = map[dfs.InodeID]bool{}
 		}
 		t.sessions[s.session][id] = true
+		if s.isActive() {
+			t.active[s.session]++
+		}
 	}
 }
 
@@ -105,7 +135,7 @@ func (t *lockTable) set(id dfs.InodeID, sets []lockSet) {
 func (t *lockTable) checkUnlocked(op string, p dfs.Path, mount dfs.MountID) error {
 	locked := 0
 	for _, sets := range t.files {
-		if slices.ContainsFunc(sets, func(s lockSet) bool { return s.mount == mount }) {
+		if slices.ContainsFunc(sets, func(s lockSet) bool { return s.isActive() && s.mount == mount }) {
 			locked++
 		}
 	}
@@ -123,7 +153,8 @@ func encodeLockSets(sets []lockSet) []byte {
 	for _, s := range sets {
 		dst = binary.AppendUvarint(dst, uint64(s.session))
 		dst = binary.AppendUvarint(dst, uint64(s.mount))
-		dst = append(dst, flags(s.delegated, false))
+		dst = binary.BigEndian.AppendUint64(dst, s.key)
+		dst = append(dst, flags(s.delegated, s.expired))
 		dst = binary.AppendUvarint(dst, uint64(len(s.locks)))
 		for _, l := range s.locks {
 			dst = append(dst, flags(l.Flock, l.Exclusive))
@@ -152,7 +183,10 @@ func flags(one, two bool) (b byte) {
 func decodeLockSets(b []byte) (sets []lockSet, err error) {
 	d := decoder{b: b}
 	for len(d.b) > 0 {
-		s := lockSet{session: dfs.SessionID(d.uvarint()), mount: dfs.MountID(d.uvarint()), delegated: d.byte()&1 != 0}
+		s := lockSet{session: dfs.SessionID(d.uvarint()), mount: dfs.MountID(d.uvarint()), key: d.uint64()}
+		state := d.byte()
+		s.delegated, s.expired = state&1 != 0, state&2 != 0
+
 		for n := d.uvarint(); n > 0 && d.err == nil; n-- {
 			f := d.byte()
 			s.locks = append(s.locks,
@@ -178,8 +212,21 @@ type LockOutcome struct {
 	Delegate dfs.SessionID
 }
 
-// LockFile atomically replaces a session's locks on a file, which makes the request idempotent. The
-// result's count is 1 if the session now has a delegation.
+// The values of a result's count for LockFile, other than 0.
+const (
+	countDelegated = 1
+	countLocksGone = 2
+)
+
+// LockDelegated reports whether a proposal of LockFile has given its session a delegation.
+func (t *Proposal) LockDelegated() bool { return t.result.count == countDelegated }
+
+// LocksGone reports whether a proposal of LockFile has changed nothing, because the locks that the
+// request relied on no longer exist.
+func (t *Proposal) LocksGone() bool { return t.result.count == countLocksGone }
+
+// LockFile atomically replaces a session's locks on a file, which makes the request idempotent.
+// With op.Reclaim it reclaims expired locks instead, and LockedFiles then says which ones.
 //
 // It returns Conflict if another session has a conflicting lock, Incomplete if another session has
 // a delegation, and NoSpace at a limit. For a session's first lock on the file it can also return
@@ -190,21 +237,31 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 	if r.Session == 0 {
 		return out, dfs.Errorf(dfs.InvalidArgument, what, op.Path, "locks need a session: open one")
 	}
-	if id == 0 {
-		out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error { t.unlockAll(r.Session); return nil })
+	if len(op.Reclaim) > maxFilesOfSession {
+		return out, dfs.Errorf(dfs.InvalidArgument, what, "", "%d files to reclaim exceed the limit of %d",
+			len(op.Reclaim), maxFilesOfSession)
+	}
+	if len(op.Reclaim) > 0 {
+		out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error { t.reclaimLocks(r.Session, op); return nil })
 		return out, err
 	}
 
-	wanted := lockSet{session: r.Session, delegated: op.Delegate}
+	wanted := lockSet{session: r.Session, key: op.Key, delegated: op.Delegate}
+	isOwn := func(s lockSet) bool { return s.belongsTo(r.Session, op.Key) }
 	for _, l := range op.Locks {
 		wanted.locks = append(wanted.locks, rpc.LockFromProto(l))
 	}
 
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		sets := e.locks.files[id]
-		own := slices.IndexFunc(sets, func(s lockSet) bool { return s.session == r.Session })
-		others := slices.DeleteFunc(slices.Clone(sets), func(s lockSet) bool { return s.session == r.Session })
+		own := slices.IndexFunc(sets, isOwn)
+		others := slices.DeleteFunc(slices.Clone(sets), isOwn)
 		t.result.inode = id
+
+		if op.Held && own < 0 {
+			t.result.count = countLocksGone
+			return nil
+		}
 
 		if len(wanted.locks) == 0 && !wanted.delegated {
 			if own >= 0 {
@@ -224,7 +281,8 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 			}
 		}
 
-		if len(others) > 0 && others[0].delegated {
+		others = withoutOverridden(others, wanted, op.Path)
+		if len(others) > 0 && others[0].delegated && others[0].isActive() {
 			out.Delegate = others[0].session
 			return dfs.Errorf(dfs.Incomplete, what, op.Path,
 				"session %d holds a lock delegation and has been asked to return it: retry shortly", out.Delegate)
@@ -238,7 +296,7 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 		wanted.delegated = wanted.delegated && len(others) == 0
 		if wanted.delegated {
 			wanted.locks = nil // With a delegation, the client tracks its locks itself.
-			t.result.count = 1
+			t.result.count = countDelegated
 		}
 		if len(wanted.locks) > 0 || wanted.delegated {
 			others = append(others, wanted)
@@ -248,6 +306,22 @@ func (e *Evaluator) LockFile(ctx context.Context, r Request, op *proto.LockFile)
 		return nil
 	})
 	return out, err
+}
+
+// withoutOverridden removes the expired sets that cannot remain once wanted is granted. The locks
+// of a delegation are unknown, so any lock overrides it.
+func withoutOverridden(sets []lockSet, wanted lockSet, path string) []lockSet {
+	n := len(wanted.locks)
+	for _, s := range sets {
+		n += len(s.locks)
+	}
+
+	return slices.DeleteFunc(sets, func(s lockSet) bool {
+		if s.isActive() || len(wanted.locks) == 0 {
+			return false
+		}
+		return s.delegated || n > maxLocksOfFile || checkConflicts(wanted, []lockSet{s}, path) != nil
+	})
 }
 
 // checkConflicts returns an error if wanted conflicts with others or would exceed the file's limit.
@@ -313,27 +387,69 @@ func (t *txn) putLockSets(id dfs.InodeID, sets []lockSet) {
 	}
 }
 
-// unlockAll releases a session's locks, as far as they fit into this step (see endStep).
-func (t *txn) unlockAll(session dfs.SessionID) {
+// expireLocks marks a session's locks as expired, as far as they fit into this step (see endStep).
+func (t *txn) expireLocks(session dfs.SessionID) {
 	// Sorted, to keep entries deterministic.
 	for _, id := range slices.Sorted(maps.Keys(t.e.locks.sessions[session])) {
+		i := t.e.locks.activeSet(id, session)
+		if i < 0 {
+			continue
+		}
 		if t.endStep() {
 			return
 		}
-		t.putLockSets(id, slices.DeleteFunc(slices.Clone(t.e.locks.files[id]), func(s lockSet) bool {
-			return s.session == session
-		}))
+
+		sets := slices.Clone(t.e.locks.files[id])
+		sets[i].expired = true
+		t.putLockSets(id, sets)
 	}
 }
 
-// ExpireLocks releases all locks of a session if the function silent returns true, and waits until
-// that is applied. It calls the function during the evaluation, because the client may have sent a
-// request since the caller checked.
+// reclaimLocks makes the client's remaining locks on the files of op.Reclaim active in session, as
+// far as they fit into this step.
+func (t *txn) reclaimLocks(session dfs.SessionID, op *proto.LockFile) {
+	for _, inode := range op.Reclaim {
+		id := dfs.InodeID(inode)
+		i := slices.IndexFunc(t.e.locks.files[id], func(s lockSet) bool { return s.belongsTo(session, op.Key) })
+		if i < 0 || t.e.locks.activeSet(id, session) >= 0 {
+			continue
+		}
+		if t.endStep() {
+			return
+		}
+
+		probeLocksReclaimed.Reached(t.e.h)
+		sets := slices.Clone(t.e.locks.files[id])
+		sets[i].session, sets[i].expired = session, false
+		t.putLockSets(id, sets)
+	}
+}
+
+// activeSet returns the index of a session's active lock set among those of a file, or -1.
+func (t *lockTable) activeSet(id dfs.InodeID, session dfs.SessionID) int {
+	return slices.IndexFunc(t.files[id], func(s lockSet) bool { return s.session == session && s.isActive() })
+}
+
+// LockedFiles returns those of the inodes on which a session has active locks or a delegation.
+func (e *Evaluator) LockedFiles(session dfs.SessionID, inodes []uint64) (locked []uint64) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, id := range inodes {
+		if e.locks.activeSet(dfs.InodeID(id), session) >= 0 {
+			locked = append(locked, id)
+		}
+	}
+	return locked
+}
+
+// ExpireLocks makes all locks of a session expire if the function silent returns true, and waits
+// until that is applied. It calls the function during the evaluation, because the client may have
+// sent a request since the caller checked.
 func (e *Evaluator) ExpireLocks(ctx context.Context, session dfs.SessionID, silent func() bool) error {
 	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
 		if silent() {
 			probeLocksExpire.Reached(e.h)
-			t.unlockAll(session)
+			t.expireLocks(session)
 		}
 		return nil
 	})
@@ -343,20 +459,48 @@ func (e *Evaluator) ExpireLocks(ctx context.Context, session dfs.SessionID, sile
 	return t.Wait(ctx)
 }
 
-// Lockers returns the sessions that have locks or delegations, in ascending order.
-func (e *Evaluator) Lockers() []dfs.SessionID {
-	e.mu.Lock()
-	ids := slices.Collect(maps.Keys(e.locks.sessions))
-	e.mu.Unlock()
-	slices.Sort(ids)
-	return ids
+// DiscardExpiredLocks deletes the expired locks of a session, and waits until that is applied.
+func (e *Evaluator) DiscardExpiredLocks(ctx context.Context, session dfs.SessionID) error {
+	isExpired := func(s lockSet) bool { return s.session == session && s.expired }
+	t, err := e.do(ctx, Request{}, nil, func(t *txn) error {
+		for _, id := range slices.Sorted(maps.Keys(e.locks.sessions[session])) {
+			if sets := e.locks.files[id]; slices.ContainsFunc(sets, isExpired) && !t.endStep() {
+				t.putLockSets(id, slices.DeleteFunc(slices.Clone(sets), isExpired))
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return t.Wait(ctx)
 }
 
-// Unlocked filters files, in place, to those without locks.
+// Lockers returns the sessions that have active locks or delegations, and those that have only
+// expired ones. Both are in ascending order.
+func (e *Evaluator) Lockers() (active, expired []dfs.SessionID) {
+	e.mu.Lock()
+	for session := range e.locks.sessions {
+		if e.locks.active[session] > 0 {
+			active = append(active, session)
+		} else {
+			expired = append(expired, session)
+		}
+	}
+	e.mu.Unlock()
+
+	slices.Sort(active)
+	slices.Sort(expired)
+	return active, expired
+}
+
+// Unlocked filters files, in place, to those without active locks.
 func (e *Evaluator) Unlocked(files []dfs.InodeID) []dfs.InodeID {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return slices.DeleteFunc(files, func(id dfs.InodeID) bool { return len(e.locks.files[id]) > 0 })
+	return slices.DeleteFunc(files, func(id dfs.InodeID) bool {
+		return slices.ContainsFunc(e.locks.files[id], lockSet.isActive)
+	})
 }
 
 // Locks returns the locks on the file at p. It needs the same permissions as Status. Call it inside
@@ -376,7 +520,7 @@ func (m *StateMachine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]d
 	var held []dfs.HeldLock
 	for _, s := range sets {
 		session := m.sessions.byID[s.session]
-		if session == nil {
+		if session == nil || s.expired {
 			continue
 		}
 		if s.delegated {

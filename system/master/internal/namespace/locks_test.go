@@ -81,8 +81,7 @@ func testLockDelegation(t *testing.T) {
 		{b, op(true, fileLock(false, 20, 29)), true, dfs.Unknown},
 		{b, op(false), false, dfs.Unknown},
 		{a, op(false, fileLock(false, 0, 20)), false, dfs.Unknown},
-		// An empty request releases the session's locks on all files.
-		{a, &proto.LockFile{}, false, dfs.Unknown},
+		{a, op(false), false, dfs.Unknown},
 		{b, op(true, fileLock(true, 0, 9)), true, dfs.Unknown},
 		{a, &proto.LockFile{Path: "/", Inode: uint64(f.ID), Delegate: true}, false, dfs.Stale},
 		{a, &proto.LockFile{Path: "/none", Inode: uint64(f.ID), Delegate: true}, false, dfs.NotFound},
@@ -128,7 +127,7 @@ func testLockPermissions(t *testing.T) {
 
 // TestLocksOfRandomSessions checks after each random operation that no two sessions hold
 // conflicting locks, that a delegation is exclusive, that deleted files and closed sessions have no
-// locks, and that the records match the leader's table.
+// active locks, and that the records match the leader's table.
 func TestLocksOfRandomSessions(t *testing.T) { testenv.Virtual(t, testLocksOfRandomSessions) }
 
 func testLocksOfRandomSessions(t *testing.T) {
@@ -181,7 +180,7 @@ func testLocksOfRandomSessions(t *testing.T) {
 
 			for id, sets := range again.files {
 				for i, s := range sets {
-					if (s.delegated && len(sets) > 1) || !l.tee.HasSession(s.session) {
+					if (s.delegated && len(sets) > 1) || (s.isActive() && !l.tee.HasSession(s.session)) {
 						t.Fatalf("seed %d, step %d: inode %d has %+v", seed, step, id, sets)
 					}
 
@@ -243,6 +242,62 @@ func testExpireLocksRechecksSilence(t *testing.T) {
 	}
 }
 
+// TestReclaim checks which expired locks their client gets back in a new session: those that no
+// other session has overridden, even briefly, and that were not discarded.
+func TestReclaim(t *testing.T) { testenv.Virtual(t, testReclaim) }
+
+func testReclaim(t *testing.T) {
+	const key = 77
+	l := newLeader(t)
+	other := l.sessionOn(t, 1, "root")
+	read, write := []*proto.FileLock{fileLock(false, 0, 9)}, []*proto.FileLock{fileLock(true, 0, 9)}
+	for i, c := range []struct {
+		name                 string
+		held, meanwhile      []*proto.FileLock
+		delegated, discarded bool
+		key                  uint64
+		want                 bool
+	}{
+		{name: "untouched", held: write, key: key, want: true},
+		{name: "untouched delegation", held: write, delegated: true, key: key, want: true},
+		{name: "two readers", held: read, meanwhile: read, key: key, want: true},
+		{name: "writer overrides reader", held: read, meanwhile: write, key: key},
+		{name: "reader overrides writer", held: write, meanwhile: read, key: key},
+		{name: "reader overrides delegation", held: read, delegated: true, meanwhile: read, key: key},
+		{name: "discarded", held: write, discarded: true, key: key},
+		{name: "wrong key", held: write, key: key + 1},
+	} {
+		path := dfs.Path("/" + c.name)
+		id := uint64(l.complete(t, asRoot, l.create(t, asRoot, path, dfs.WriteMustCache)).ID)
+		before, after := l.sessionOn(t, uint64(10+2*i), "root"), l.sessionOn(t, uint64(11+2*i), "root")
+		must := func(_ bool, err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatalf("%s: %v", c.name, err)
+			}
+		}
+
+		must(l.lock(before, &proto.LockFile{Path: string(path), Inode: id, Locks: c.held, Delegate: c.delegated, Key: key}))
+		must(false, l.e.CloseSession(background, before.Session))
+		must(l.lock(other, &proto.LockFile{Path: string(path), Inode: id, Locks: c.meanwhile, Delegate: true}))
+		must(l.lock(other, &proto.LockFile{Inode: id}))
+		if c.discarded {
+			must(false, l.e.DiscardExpiredLocks(background, before.Session))
+		}
+
+		if !c.want { // An update that was delayed must not bring the locks back.
+			must(l.lock(after, &proto.LockFile{Path: string(path), Inode: id, Locks: c.held, Key: c.key, Held: true}))
+		}
+
+		must(l.lock(after, &proto.LockFile{Reclaim: []uint64{id}, Key: c.key}))
+		_, err := l.lock(other, &proto.LockFile{Path: string(path), Inode: id, Locks: write})
+		reclaimed := len(l.e.LockedFiles(after.Session, []uint64{id})) == 1
+		if reclaimed != c.want || (err != nil) != c.want {
+			t.Errorf("%s: reclaimed = %v, and another session's lock returned %v", c.name, reclaimed, err)
+		}
+	}
+}
+
 // TestLocksBlockMountSwap checks that a migration cannot give a locked file's path to another file.
 func TestLocksBlockMountSwap(t *testing.T) { testenv.Virtual(t, testLocksBlockMountSwap) }
 
@@ -276,7 +331,7 @@ func testLocksBlockMountSwap(t *testing.T) {
 	}
 	applied(l.e.ChangeMount(background, asRoot, "/b", &proto.ChangeMount{Swap: "/c"}))
 
-	if _, err := l.lock(holder, &proto.LockFile{}); err != nil {
+	if _, err := l.lock(holder, &proto.LockFile{Inode: op.Inode}); err != nil {
 		t.Fatal(err)
 	}
 	applied(l.e.ChangeMount(background, asRoot, "/b", &proto.ChangeMount{Swap: "/a"}))

@@ -289,9 +289,11 @@ func (m *StateMachine) OpenWriteOf(
 	return n, p, s.owner, nil
 }
 
-// CloseSession deletes a session with its results, intents and locks, abandons its open writes, and
-// waits until that is applied. A session that holds much is closed in several steps, and its
-// mutations are rejected as soon as the last one is proposed. Closing an unknown session succeeds.
+// CloseSession deletes a session with its results and intents, makes its locks expire, abandons its
+// open writes, and waits until that is applied. A session that holds much is closed in several
+// steps, and its mutations are rejected as soon as the last one is proposed. Closing an unknown
+// session succeeds.
+//
 // CloseSession scans the open writes of all sessions.
 func (e *Evaluator) CloseSession(ctx context.Context, id dfs.SessionID) error {
 	return e.ExpireSession(ctx, id, func() bool { return true })
@@ -313,7 +315,7 @@ func (e *Evaluator) ExpireSession(ctx context.Context, id dfs.SessionID, silent 
 			return err
 		}
 
-		t.unlockAll(id)
+		t.expireLocks(id)
 		if t.endStep() {
 			return nil
 		}

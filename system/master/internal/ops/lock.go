@@ -27,7 +27,10 @@ func lockFile(ctx context.Context, c *call, r namespace.Request, op *proto.LockF
 
 	return c.await(ctx, out.Proposal, func(p *namespace.Proposal) *proto.Result {
 		c.Sessions.WakeWaiters(id, r.Session)
-		return &proto.Result{LockDelegated: p.LockDelegated(), LeaseNs: int64(c.Sessions.LockLease())}
+		return &proto.Result{
+			LockDelegated: p.LockDelegated(), LocksGone: p.LocksGone(), LeaseNs: int64(c.Sessions.LockLease()),
+			Reclaimed: c.Evaluator.LockedFiles(r.Session, op.Reclaim),
+		}
 	})
 }
 

@@ -9,11 +9,14 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// MaxLockLease is how long a silent client keeps its file locks. It is shorter than the session
-// timeout, because an abandoned lock can block other clients.
+// MaxLockLease is how long a silent client's file locks block other clients. It is shorter than the
+// session timeout, because those clients wait meanwhile.
 const MaxLockLease = 30 * time.Second
 
-// LockLease returns how long a silent client keeps its file locks.
+// ExpiredLockRetention is how long a client can reclaim the locks that no other client has taken.
+const ExpiredLockRetention = 24 * time.Hour
+
+// LockLease returns how long a silent client's file locks block other clients.
 func (t *Tracker) LockLease() time.Duration { return min(MaxLockLease, t.timeout) }
 
 // Limits on lockWaiters. A client that is not recorded falls back to polling.
@@ -58,10 +61,14 @@ func (w *lockWaiters) contended() []dfs.InodeID {
 	return slices.Sorted(maps.Keys(w.files))
 }
 
-// ExpireLocks releases the locks of clients that have been silent for a lock lease. It also
-// notifies the waiters for files whose locks ended without an unlock request.
+// ExpireLocks makes the locks of clients that have been silent for a lock lease expire. It also
+// notifies the waiters for files whose locks ended without an unlock request. Calls must not
+// overlap.
 func (t *Tracker) ExpireLocks() {
-	for _, id := range t.Evaluator.Lockers() {
+	active, expired := t.Evaluator.Lockers()
+	t.discardExpiredLocks(expired)
+
+	for _, id := range active {
 		silent := func() bool { return t.silence(id) > t.LockLease() }
 		if !silent() {
 			continue
@@ -72,13 +79,32 @@ func (t *Tracker) ExpireLocks() {
 			return
 		}
 		if lost {
-			t.Log.Warn("released the locks of an unresponsive client", "session", uint64(id), "silent", t.silence(id))
+			t.Log.Warn("the locks of an unresponsive client have expired", "session", uint64(id), "silent", t.silence(id))
 		}
 	}
 
 	for _, id := range t.Evaluator.Unlocked(t.waiters.contended()) {
 		t.WakeWaiters(id, 0)
 	}
+}
+
+// discardExpiredLocks deletes the locks of the sessions that have been among expired for
+// ExpiredLockRetention.
+func (t *Tracker) discardExpiredLocks(expired []dfs.SessionID) {
+	now := t.Host.Now()
+	since := make(map[dfs.SessionID]time.Time, len(expired))
+	for _, id := range expired {
+		at, known := t.expiredSince[id]
+		if !known {
+			at = now
+		}
+
+		since[id] = at
+		if now.Sub(at) > ExpiredLockRetention {
+			_ = t.Evaluator.DiscardExpiredLocks(t.Ctx, id) // After an error, the next call tries again.
+		}
+	}
+	t.expiredSince = since
 }
 
 // silence returns the time since the session's last request in this leadership epoch.

@@ -26,13 +26,18 @@ type Tracker struct {
 	leases  *cachelease.Table // delivers lock notifications
 	waiters lockWaiters
 
+	expiredSince map[dfs.SessionID]time.Time // only ExpireLocks uses it
+	scanned      time.Time                   // when the last Scan ended; only Scan uses it
+
 	mu       sync.Mutex
 	lastSeen map[dfs.SessionID]time.Time
 }
 
 // New returns a Tracker that expires sessions after timeout.
 func New(epoch *leadership.Epoch, timeout time.Duration, leases *cachelease.Table) *Tracker {
-	return &Tracker{Epoch: epoch, timeout: timeout, leases: leases, lastSeen: map[dfs.SessionID]time.Time{}}
+	return &Tracker{
+		Epoch: epoch, timeout: timeout, leases: leases, scanned: epoch.Began, lastSeen: map[dfs.SessionID]time.Time{},
+	}
 }
 
 // Touch records a request from a session.
@@ -59,6 +64,22 @@ func (t *Tracker) KeepAlive(ctx context.Context, id dfs.SessionID) error {
 	}
 	t.Touch(id)
 	return nil
+}
+
+// Scan is ExpireSessions for a caller that calls it many times per timeout. A long gap then means
+// that the leader itself was paused and could receive nothing, so all sessions get a new timeout,
+// as after a failover.
+func (t *Tracker) Scan() {
+	if now := t.Host.Now(); now.Sub(t.scanned) > t.timeout/4 {
+		t.mu.Lock()
+		for id := range t.lastSeen {
+			t.lastSeen[id] = now
+		}
+		t.mu.Unlock()
+	}
+
+	t.ExpireSessions()
+	t.scanned = t.Host.Now()
 }
 
 // ExpireSessions closes the sessions that have been silent for longer than the timeout.

@@ -63,3 +63,22 @@ func TestReturningClientKeepsSession(t *testing.T) {
 		}
 	})
 }
+
+// TestPauseIsNotSilence checks that the time for which the leader was paused does not count against
+// a session, and that the time after it does.
+func TestPauseIsNotSilence(t *testing.T) {
+	leadershiptest.Run(t, func(e *leadership.Epoch) {
+		tracker := New(e, time.Minute, nil)
+		id := leadershiptest.OpenSession(t, e)
+		tracker.Scan()
+		_ = e.Host.Sleep(e.Ctx, time.Hour)
+
+		for scan := range 13 {
+			tracker.Scan()
+			if want := scan <= 10; e.State.HasSession(id) != want {
+				t.Errorf("scan %d after the pause: the session exists = %v, want %v", scan, !want, want)
+			}
+			_ = e.Host.Sleep(e.Ctx, 5900*time.Millisecond)
+		}
+	})
+}
