@@ -95,7 +95,9 @@ func (m *Master) register(stream grpc.BidiStreamingServer[proto.RegisterRequest,
 		if msg == first {
 			response.Shares = l.blocks.ShareTable()
 			response.Filter = l.blocks.Filter()
+			response.Masters = l.masters.Load()
 		}
+
 		if err := stream.Send(response); err != nil || msg.Last {
 			return err
 		}
@@ -155,6 +157,7 @@ func (m *Master) Heartbeat(ctx context.Context, req *proto.HeartbeatRequest) (*p
 	l.persister.Report(req.Persisted)
 	l.activity.AddTraffic(m.h.Now(), req.Worker, req.Traffic)
 	response.AccessesTaken = int32(l.accesses.Report(req.Accessed, req.AccessesLost))
+	response.Masters = l.mastersUnless(req.MastersVersion)
 	response.Position = m.historyPosition()
 	response.KeysVersion = m.authority.KeysVersion()
 	response.Now = m.h.Now().UnixNano()

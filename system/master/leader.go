@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/accesstime"
 	"github.com/forebay/forebay/system/master/internal/activity"
@@ -23,6 +24,7 @@ import (
 	"github.com/forebay/forebay/system/master/internal/restore"
 	"github.com/forebay/forebay/system/master/internal/sessions"
 	"github.com/forebay/forebay/system/master/internal/understore"
+	"github.com/forebay/forebay/system/proto"
 )
 
 // Timeout and retry interval for a master that is starting to serve as the leader.
@@ -65,7 +67,8 @@ type leader struct {
 	review         *restore.Review
 	verifier       *restore.Verifier
 
-	checked atomic.Pointer[[]string] // what the last checkHealth found
+	checked atomic.Pointer[[]string]         // what the last checkHealth found
+	masters atomic.Pointer[proto.MasterList] // see listMasters
 }
 
 // newLeader starts an epoch. The journal's Barrier comes first, so that the applied state includes
@@ -116,6 +119,7 @@ func (m *Master) newLeader(term uint64, onFatal func(error)) (*leader, error) {
 		return nil, err
 	}
 
+	m.listMasters(l)
 	m.startBackgroundWork(l)
 	if m.cfg.RootURI != "" {
 		l.executor.MountRoot(m.cfg.RootURI, m.cfg.RootOptions, *m.cfg.RootSyncInterval)
@@ -196,10 +200,12 @@ func (m *Master) startBackgroundWork(l *leader) {
 		}
 	})
 
-	l.Every("expire-sessions", m.cfg.SessionTimeout/checksPerExpiry, l.sessions.ExpireSessions)
+	l.Every("expire-sessions", m.cfg.SessionTimeout/checksPerExpiry, l.sessions.Scan)
 	l.Every("expire-locks", l.sessions.LockLease()/checksPerExpiry, l.sessions.ExpireLocks)
 	l.Every("persist", persistInterval, l.persister.Schedule)
 	l.Every("decommission", scanInterval, l.decommissioner.Scan)
+	l.Every("list-masters", scanInterval, func() { m.listMasters(l) })
+	l.Every("watch-jobs", job.WatchInterval, l.jobs.Watch)
 	l.Every("thaw-mounts", scanInterval, l.jobs.ThawMounts)
 	l.Every("log-accesses", scanInterval, l.accesses.Flush)
 	l.Every("save-sync-times", scanInterval, func() { l.executor.Stores.Syncer.SaveTimes(l.Ctx) })

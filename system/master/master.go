@@ -137,6 +137,9 @@ func (m *Master) RegisterServices(s grpc.ServiceRegistrar) {
 // Start makes the master serve requests whenever it is the journal's leader. It does not block, and
 // must be called only once.
 func (m *Master) Start() error {
+	if err := m.goroutines.Go(m.ctx, "announce", func() error { m.announce(); return nil }); err != nil {
+		return err
+	}
 	return m.goroutines.Go(m.ctx, "leadership", func() error { m.followLeadership(); return nil })
 }
 

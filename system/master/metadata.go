@@ -169,6 +169,7 @@ func (m *Master) executeChecked(ctx context.Context, b *proto.OperationBatch) *p
 	} else {
 		res.Results = l.executor.Execute(ctx, req, b.Consistency, b.Operations)
 		res.WorkersVersion = l.blocks.PlacementVersion()
+		res.Masters = l.mastersUnless(b.MastersVersion)
 	}
 
 	ops.Audit(ctx, m.audit, &req, b.Operations, res.Results)

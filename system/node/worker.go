@@ -138,6 +138,7 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 		return err
 	}
 
+	hostclient.RememberMasters(w.client, w.worker.Masters())
 	statedir.MarkFiles(c.Dir)
 	for _, t := range settings.Tiers {
 		statedir.MarkTree(t.Dir)

@@ -44,6 +44,8 @@ type CoalescerConfig struct {
 	// Observe, if set, is called with every response before the callers see it. It must not block
 	// or modify the response.
 	Observe func(response *pb.ResultBatch)
+	// MastersVersion, if set, returns the value for OperationBatch.MastersVersion.
+	MastersVersion func() uint64
 }
 
 // withDefaults replaces zero and negative values with the defaults.
@@ -372,6 +374,7 @@ func (c *Coalescer) message(id uint64, b *callBatch) *pb.OperationBatch {
 		BatchId: id, Session: b.caller.Session, Identity: b.caller.Identity,
 		TimeoutNs: int64(c.cfg.CallTimeout), Operations: b.operations, Consistency: b.caller.Consistency,
 		AnyMaster: b.caller.AnyMaster, Background: c.cfg.Background, ResendsSlow: id != 0,
+		MastersVersion: c.mastersVersion(),
 	}
 
 	if !b.unbounded {

@@ -1,8 +1,11 @@
 package rpc
 
 import (
+	"slices"
 	"strings"
 	"testing"
+
+	pb "github.com/forebay/forebay/system/proto"
 )
 
 // TestLeaderFinder checks that the finder follows hints, otherwise visits every master in turn, and
@@ -29,7 +32,27 @@ func TestLeaderFinder(t *testing.T) {
 		f.Failed(f.Leader(), strings.Repeat("x", i+1))
 	}
 
-	if addresses, _ := f.Masters(); len(addresses) != 3+maxHintedMasters {
-		t.Errorf("%d masters are known, want %d", len(addresses), 3+maxHintedMasters)
+	if addresses, _ := f.Masters(); len(addresses) != 4 {
+		t.Errorf("%d masters are known, want 4", len(addresses))
+	}
+}
+
+// TestLearn checks that a list of masters replaces the previous one but not the configured
+// addresses, and that the leader keeps the address at which it was reached.
+func TestLearn(t *testing.T) {
+	f := NewLeaderFinder([]string{"alias"})
+	for i, s := range []struct {
+		via        string
+		list, want []string
+	}{
+		{"alias", []string{"a"}, []string{"alias"}},
+		{"alias", []string{"a", "b", "c"}, []string{"alias", "b", "c"}},
+		{"b", []string{"b", "d"}, []string{"alias", "b", "d"}},
+	} {
+		f.Learn(s.via, &pb.MasterList{Version: uint64(i + 1), Addresses: s.list})
+		f.Learn(s.via, nil)
+		if got, _ := f.Masters(); !slices.Equal(got, s.want) || f.Version() != uint64(i+1) {
+			t.Errorf("step %d: the masters are %q in version %d, want %q", i, got, f.Version(), s.want)
+		}
 	}
 }

@@ -99,6 +99,13 @@ func batchError(response *pb.ResultBatch, operations int) error {
 	return err
 }
 
+func (c *Coalescer) mastersVersion() uint64 {
+	if c.cfg.MastersVersion == nil {
+		return 0
+	}
+	return c.cfg.MastersVersion()
+}
+
 func (c *Coalescer) notifyObserver(response *pb.ResultBatch) {
 	if c.cfg.Observe != nil {
 		c.cfg.Observe(response)
@@ -215,9 +222,15 @@ func (c *Coalescer) alive(ctx context.Context, timeout time.Duration) bool {
 func (c *Coalescer) Probe(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := c.h.WithTimeout(ctx, timeout)
 	defer cancel()
-	response, err := c.master.Execute(ctx, &pb.OperationBatch{TimeoutNs: int64(timeout)})
+
+	probe := &pb.OperationBatch{TimeoutNs: int64(timeout), MastersVersion: c.mastersVersion()}
+	response, err := c.master.Execute(ctx, probe)
 	if err != nil {
 		return FromStatus(err)
+	}
+
+	if response.Masters != nil {
+		c.notifyObserver(response)
 	}
 	return ErrorFromProto(response.Error)
 }
@@ -360,6 +373,7 @@ func (c *Coalescer) call(ctx context.Context, batch *pb.OperationBatch, scale *f
 	watch := c.watch(inner, scale, cancel)
 	defer watch.stop()
 
+	batch.MastersVersion = c.mastersVersion()
 	response, err := c.master.Execute(inner, batch)
 	switch {
 	case err == nil:

@@ -23,6 +23,7 @@ var rules = map[string]rule{
 	proto.Callbacks_OpenMany_FullMethodName: {roles: Clients, scoped: true},
 
 	proto.Followers_ReadIndex_FullMethodName: {roles: Master},
+	proto.Followers_Announce_FullMethodName:  {roles: Master},
 
 	proto.Blocks_Identify_FullMethodName:   {roles: Worker},
 	proto.Blocks_Register_FullMethodName:   {roles: Worker},

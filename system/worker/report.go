@@ -81,6 +81,7 @@ func (w *Worker) reportLoop() {
 		failures = w.logOutcome(err, failures)
 		switch {
 		case err != nil:
+			w.masters.leaveLearned()
 			_ = reportBackoff.Wait(w.ctx, w.h, failures)
 		case lease != 0: // If there is no lease, skip the sleep and register immediately.
 			_ = w.h.Sleep(w.ctx, w.nextHeartbeatDelay(&unsent))
@@ -111,7 +112,7 @@ func (w *Worker) logOutcome(err error, failures int) int {
 		return 0
 	case failures%100 == 0:
 		w.log.Warn("cannot send the block report to any master; still serving cached data", "masters",
-			w.c.Masters, "error", err)
+			w.Masters(), "error", err)
 	}
 	return failures + 1
 }
@@ -122,16 +123,19 @@ func (w *Worker) register() (lease uint64, err error) {
 	ctx, cancel := w.h.WithTimeout(w.ctx, registerTimeout)
 	defer cancel()
 
-	err = w.masters.call(ctx, func(ctx context.Context, stub proto.BlocksClient) error {
+	err = w.masters.callLeader(ctx, func(ctx context.Context, address string, conn host.Conn) error {
+		stub := proto.NewBlocksClient(conn)
 		if err := w.identify(ctx, stub); err != nil {
 			return err
 		}
+
 		if w.c.Security.Peer != nil { // Have the keys before clients learn of this worker.
 			if _, err := w.authority.refresh(ctx); err != nil {
 				return err
 			}
 		}
-		lease, err = w.registerAt(ctx, stub)
+
+		lease, err = w.registerAt(ctx, address, stub)
 		return err
 	})
 	return lease, err
@@ -141,7 +145,7 @@ func (w *Worker) register() (lease uint64, err error) {
 // batches, waiting for the response to each message so that neither side buffers more than one
 // message. The master delays its first response until it has capacity for the report. This limits
 // the master's memory use when thousands of workers register after a failover.
-func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease uint64, err error) {
+func (w *Worker) registerAt(ctx context.Context, address string, stub proto.BlocksClient) (lease uint64, err error) {
 	ctx, cancel := w.h.WithCancel(ctx)
 	defer cancel() // closes the stream
 
@@ -151,9 +155,11 @@ func (w *Worker) registerAt(ctx context.Context, stub proto.BlocksClient) (lease
 	}
 
 	first := &proto.RegisterRequest{Worker: w.info(), Standing: w.members.Standing().Proto()}
-	if _, err := w.exchange(ctx, stream, first); err != nil {
+	welcome, err := w.exchange(ctx, stream, first)
+	if err != nil {
 		return 0, err
 	}
+	w.masters.learn(address, welcome.Masters)
 
 	// Discard the pending changes, which the full listing below covers. Later changes go in the
 	// first heartbeat.
@@ -263,13 +269,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	request.Removed, restRemoved = splitFiles(unsent.removed, buggifySmallReport.Bound(w.h, batchBlocks, 1))
 	request.Added, restAdded = splitFiles(unsent.added, buggifySmallReport.Bound(w.h, batchBlocks, 1))
 	request.WritesStopped = unsent.writesStopped && len(restAdded) == 0
-	var response *proto.HeartbeatResponse
-	err := w.masters.call(w.ctx, func(ctx context.Context, stub proto.BlocksClient) (err error) {
-		ctx, cancel := w.h.WithTimeout(ctx, callTimeout)
-		defer cancel()
-		response, err = stub.Heartbeat(ctx, request)
-		return err
-	})
+	response, err := w.masters.heartbeat(w.ctx, request)
 	if err != nil {
 		return lease, err
 	}

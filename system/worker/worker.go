@@ -210,6 +210,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 	w.ctx, w.cancel = h.WithCancel(context.Background())
 	w.masters = newMasterClient(h, c.Masters, c.Pin)
+	w.loadMasters()
 	w.members = membership.New(h, w.id, w.loadStanding(), w.masters.members)
 	w.authority = &authority{h: h, masters: w.masters, fetching: host.NewMutex(h)}
 	w.mounts = newMountCache(h, c.OpenUFS, w.masters.mounts, w.log)
@@ -295,7 +296,7 @@ func (w *Worker) Start() {
 		name string
 		run  func()
 	}{{"heartbeat", w.reportLoop}, {"commands", w.commandLoop}, {"mounts", w.mountLoop},
-		{"probe-tiers", w.probeLoop}, {"handover", w.handoverLoop}} {
+		{"probe-tiers", w.probeLoop}, {"handover", w.handoverLoop}, {"save-masters", w.saveMastersLoop}} {
 		_ = w.group.Go(w.ctx, loop.name, func() error { loop.run(); return nil })
 	}
 	if w.c.PositionInterval > 0 {

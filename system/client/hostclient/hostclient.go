@@ -68,3 +68,9 @@ func WithJournalPosition(ctx context.Context, last *atomic.Uint64) context.Conte
 func SnapshotResolver(c *client.Client) func(context.Context, *proto.ResolveRequest) (*proto.ResolveResponse, error) {
 	return parts.Of(c).Snapshots.Resolve
 }
+
+// RememberMasters tells c about masters that an earlier process has learned. The leader's next list
+// of the masters replaces them.
+func RememberMasters(c *client.Client, addresses []string) {
+	parts.Of(c).View.Conn.RememberMasters(addresses)
+}

@@ -187,6 +187,7 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 
 		c.conns = rpc.NewPinnedPool(c.Host, cfg.Pin)
 		c.masters = newMasters(c.Host, c.conns, cfg)
+		c.Host.Go("follow-membership", func() { c.masters.followMembership(c.Context) })
 	}
 
 	for route := range c.Sessions {
@@ -206,10 +207,13 @@ func (c *Conn) Close() error {
 	return c.conns.Close()
 }
 
+// RememberMasters adds the addresses of masters that an earlier process has learned.
+func (c *Conn) RememberMasters(addresses []string) { c.masters.finder.Remember(addresses) }
+
 // MasterFailed records that the master at address failed a request with err, so that the next
 // request goes to the leader that err names, or else to another master.
 func (c *Conn) MasterFailed(address string, err error) {
-	c.masters.finder.Failed(address, rpc.LeaderHint(err))
+	c.masters.failed(address, rpc.LeaderHint(err))
 }
 
 // OpenCallbacks opens a callback stream to m that lasts as long as ctx. Clients that share a

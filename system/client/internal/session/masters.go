@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -88,6 +89,9 @@ type masters struct {
 	cfg    rpc.CoalescerConfig
 	outage *outage
 
+	heard     atomic.Bool           // a batch has succeeded since followMembership last looked
+	redirects *host.Queue[struct{}] // wakes followMembership
+
 	mu     sync.Mutex
 	cached map[string]*Master
 	closed bool
@@ -110,7 +114,7 @@ type Master struct {
 func newMasters(h host.Host, conns *rpc.Pool, cfg Config) *masters {
 	return &masters{
 		h: h, conns: conns, cfg: cfg.Coalescer, finder: rpc.NewLeaderFinder(cfg.Masters),
-		outage: newOutage(h), cached: make(map[string]*Master),
+		outage: newOutage(h), cached: make(map[string]*Master), redirects: host.NewQueue[struct{}](h, 1),
 	}
 }
 
@@ -147,7 +151,66 @@ func (m *masters) getLocked(address string) (*Master, error) {
 func (m *masters) coalescerConfig(address string) rpc.CoalescerConfig {
 	cfg := m.cfg
 	cfg.Replaced = func(ctx context.Context) bool { return m.replaced(ctx, address) }
+	cfg.MastersVersion = m.finder.Version
+
+	cfg.Observe = func(response *pb.ResultBatch) {
+		if response.Error == nil && !m.heard.Load() {
+			m.heard.Store(true)
+		}
+		m.finder.Learn(address, response.Masters)
+		if m.cfg.Observe != nil {
+			m.cfg.Observe(response)
+		}
+	}
 	return cfg
+}
+
+// The timing of followMembership.
+const (
+	membershipInterval = 15 * time.Second
+	// redirectDelay gives the request that was redirected time to fetch the list itself.
+	redirectDelay = 250 * time.Millisecond
+)
+
+// followMembership keeps the list of masters current until ctx ends. The list comes with the
+// responses to batches, so this sends an empty one if the client has been idle, or has only used
+// other services since it was redirected to another leader.
+func (m *masters) followMembership(ctx context.Context) {
+	for {
+		idle, cancel := m.h.WithTimeout(ctx, membershipInterval)
+		_, _ = m.redirects.Recv(idle) // The next step notices the end of ctx.
+		cancel()
+
+		if m.h.Sleep(ctx, redirectDelay) != nil {
+			return
+		}
+		if !m.heard.Swap(false) {
+			m.fetchMembership(ctx)
+		}
+	}
+}
+
+// fetchMembership sends an empty batch to the presumed leader.
+func (m *masters) fetchMembership(ctx context.Context) {
+	leader, err := m.leader()
+	if err != nil {
+		return
+	}
+
+	err = leader.Stream.Probe(ctx, replacedTimeout)
+	if dfs.IsKind(err, dfs.NotLeader) || dfs.IsKind(err, dfs.Unavailable) {
+		m.failed(leader.Address, rpc.LeaderHint(err))
+	}
+	m.heard.Store(false)
+}
+
+// failed is like rpc.LeaderFinder.Failed, but also has the membership fetched from a new leader.
+func (m *masters) failed(address, hint string) {
+	m.finder.Failed(address, hint)
+	if hint != "" {
+		m.heard.Store(false)
+		m.redirects.TrySend(struct{}{})
+	}
 }
 
 // replacedTimeout limits a probe of another master, which may also be down.
@@ -170,7 +233,7 @@ func (m *masters) replaced(ctx context.Context, address string) bool {
 		return false
 	}
 
-	m.finder.Failed(address, leader)
+	m.failed(address, leader)
 	return true
 }
 

@@ -89,7 +89,8 @@ class Masters:
 
     def __init__(self, transport: Transport, addresses: Sequence[str], identity: Message, timeout: float) -> None:
         self.transport, self.timeout = transport, timeout
-        self._addresses, self._identity = list(addresses), identity
+        self._configured, self._identity = list(addresses), identity
+        self._addresses, self._masters_version = self._configured, 0
         self._leader, self._cursor = self._addresses[0], 0
         self._cluster = None
         self._budget = RetryBudget()
@@ -98,8 +99,9 @@ class Masters:
 
     async def _attempt(self, operations: Iterable[Message], session: Session | None, timeout: float) -> list[Message]:
         batch = pb.OperationBatch(
-            operations=operations, identity=self._identity, cluster=self._cluster, timeout_ns=int(timeout * 1e9)
-        )
+            operations=operations, identity=self._identity, cluster=self._cluster, timeout_ns=int(timeout * 1e9),
+            masters_version=self._masters_version,
+        )  # fmt: skip
         if session:
             batch.session, batch.acked_below = session.id, session.acked_below
         address = self._leader
@@ -117,12 +119,14 @@ class Masters:
         if response.HasField("cluster") and response.cluster != self._cluster:
             self._cluster = response.cluster
             self.transport.cluster = f"{response.cluster.id:x}/{response.cluster.generation:x}"
+        if response.HasField("masters"):
+            # The leader is first in the list. Keep the address at which it was reached.
+            self._addresses = list(dict.fromkeys([*self._configured, address, *response.masters.addresses[1:]]))
+            self._masters_version = response.masters.version
         return list(response.results)
 
     def _failed(self, hint: str) -> None:
         if hint and hint != self._leader:
-            if hint not in self._addresses and len(self._addresses) < 32:
-                self._addresses.append(hint)
             self._leader = hint
         else:
             self._cursor = (self._cursor + 1) % len(self._addresses)

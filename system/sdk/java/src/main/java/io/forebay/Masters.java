@@ -2,6 +2,7 @@ package io.forebay;
 
 import io.forebay.proto.Identity;
 import io.forebay.proto.KeepAlive;
+import io.forebay.proto.MasterList;
 import io.forebay.proto.MetadataGrpc;
 import io.forebay.proto.OpenSession;
 import io.forebay.proto.Operation;
@@ -17,7 +18,9 @@ import java.io.IOException;
 import java.security.SecureRandom;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Set;
 import java.util.TreeSet;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
@@ -29,7 +32,6 @@ import java.util.concurrent.TimeUnit;
  */
 final class Masters implements Closeable {
   static final SecureRandom RANDOM = new SecureRandom();
-  private static final int MAX_ADDRESSES = 32;
   private static final int KEEP_ALIVE_SECONDS = 10;
   /** The bits of the roles gateway, worker and admin, which act as root unless they name a user. */
   private static final int SUPERUSER_ROLES = 0b1110;
@@ -61,7 +63,7 @@ final class Masters implements Closeable {
   final Transport transport;
   final Duration timeout;
   private final Identity identity;
-  private final List<String> addresses;
+  private final List<String> configured;
   private final RetryBudget budget = new RetryBudget();
   private final Object opening = new Object();
   private final ScheduledExecutorService keepAlive = Executors.newSingleThreadScheduledExecutor(task -> {
@@ -71,6 +73,8 @@ final class Masters implements Closeable {
   });
   private volatile Session session;
   private volatile String leader;
+  private volatile long mastersVersion;
+  private List<String> addresses;
   private int cursor;
 
   Masters(Options options) throws IOException {
@@ -79,7 +83,8 @@ final class Masters implements Closeable {
     // A cluster without authentication cannot find out who is calling.
     String user = options.user.isEmpty() && !options.hasCredentials() ? System.getProperty("user.name") : options.user;
     identity = Identity.newBuilder().setUser(user).addAllGroups(options.groups).build();
-    addresses = new ArrayList<>(options.masters);
+    configured = new ArrayList<>(options.masters);
+    addresses = configured;
     leader = addresses.get(0);
     keepAlive.scheduleWithFixedDelay(this::renewSession, KEEP_ALIVE_SECONDS, KEEP_ALIVE_SECONDS, TimeUnit.SECONDS);
   }
@@ -87,6 +92,7 @@ final class Masters implements Closeable {
   private Result attempt(Operation.Builder operation, Session in, Duration limit) throws IOException {
     OperationBatch.Builder batch =
         OperationBatch.newBuilder().addOperations(operation).setIdentity(identity).setTimeoutNs(limit.toNanos());
+    batch.setMastersVersion(mastersVersion);
     if (in != null) {
       batch.setSession(in.id).setAckedBelow(in.ackedBelow());
     }
@@ -101,6 +107,9 @@ final class Masters implements Closeable {
           .execute(batch.build());
       if (response.hasCluster()) {
         transport.cluster = response.getCluster();
+      }
+      if (response.hasMasters()) {
+        learn(address, response.getMasters());
       }
       if (!response.hasError() && !response.getResults(0).hasError()) {
         budget.record(true);
@@ -126,10 +135,16 @@ final class Masters implements Closeable {
       leader = addresses.get(cursor);
       return;
     }
-    if (!addresses.contains(hint) && addresses.size() < MAX_ADDRESSES) {
-      addresses.add(hint);
-    }
     leader = hint;
+  }
+
+  /** Adopts the leader's list of masters. The leader is first, and keeps the address at which it was reached. */
+  private synchronized void learn(String via, MasterList list) {
+    Set<String> all = new LinkedHashSet<>(configured);
+    all.add(via);
+    list.getAddressesList().stream().skip(1).forEach(all::add);
+    addresses = new ArrayList<>(all);
+    mastersVersion = list.getVersion();
   }
 
   /** Executes an operation that needs no session. */
