@@ -58,22 +58,22 @@ func replicate(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, err
 // cacheWhatFits is like cache, but makes at most one replica per worker, and warns if that is fewer
 // than copies.
 func (t *attempt) cacheWhatFits(ctx context.Context, s *dfs.FileStatus, copies int32) (outcome, error) {
+	// Count the workers only after a failure, because a new leader does not know all of them yet.
+	done, err := t.cache(ctx, s, copies)
+	if !dfs.IsKind(err, dfs.ResourceExhausted) && !dfs.IsKind(err, dfs.Incomplete) {
+		return done, err
+	}
+
 	copies = job.CapReplicas(copies, s.ReplicationMax)
-	if copies == 1 {
-		return t.cache(ctx, s, copies)
+	workers, countErr := t.inServiceWorkers(ctx)
+	if countErr != nil || workers == 0 || workers >= copies {
+		return done, err
 	}
 
-	workers, err := t.inServiceWorkers(ctx)
-	if err != nil {
-		return outcome{}, err
-	}
-
-	if workers > 0 && workers < copies {
-		t.warn(fmt.Sprintf("only %d of %d replicas are cached, because that is the number of workers in service: "+
-			"add workers and run the command again", workers, copies))
-		copies = workers
-	}
-	return t.cache(ctx, s, copies)
+	t.addBytes(done.bytes)
+	t.warn(fmt.Sprintf("only %d of %d replicas are cached, because that is the number of workers in service: "+
+		"add workers and run the command again", workers, copies))
+	return t.cache(ctx, s, workers)
 }
 
 // workerCountTTL is how long an attempt caches the number of workers, whose list is expensive to
