@@ -168,9 +168,11 @@ func testMountOutlivesStore(c *outageCluster, fail func(over <-chan struct{}) *s
 		"list":        func() error { _, err := os.ReadDir(at("list")); return err },
 		"read":        func() error { _, err := os.ReadFile(at("read/f")); return err },
 	}
+
 	var waiting sync.WaitGroup
 	defer waiting.Wait()
 	defer end()
+
 	for name, call := range calls {
 		waiting.Go(func() {
 			if err := call(); err != nil || !ended.Load() {
@@ -208,8 +210,8 @@ func testMountOutlivesStore(c *outageCluster, fail func(over <-chan struct{}) *s
 	}
 }
 
-// TestUnsentFilesAreSent checks that a soft mount uploads what an outage has left unsent, also after
-// a restart, unless another program has written the file since.
+// TestUnsentFilesAreSent checks that a soft mount uploads what an outage has left unsent, also
+// after a restart, unless another program has written the file since.
 func TestUnsentFilesAreSent(t *testing.T) {
 	t.Parallel()
 	c := startOutageCluster(t)
@@ -243,6 +245,7 @@ func TestUnsentFilesAreSent(t *testing.T) {
 				}
 			})
 		}
+
 		closing.Wait()
 		testenv.UntilWithin(t, 2*time.Minute, "the files are unsent", func() bool { return unsent() == len(names) })
 
@@ -272,5 +275,34 @@ func TestUnsentFilesAreSent(t *testing.T) {
 
 	if kept, _ := filepath.Glob(filepath.Join(m.Dir(), "staging", "unsent-*")); len(kept) != 4 {
 		t.Errorf("the staging directory has %v, want the files that could not be sent", kept)
+	}
+}
+
+// TestUnsentFileYieldsToNewerWrite checks that an unsent file does not get in the way of a program
+// that is writing the same file again when the store returns.
+func TestUnsentFileYieldsToNewerWrite(t *testing.T) {
+	t.Parallel()
+	c := startOutageCluster(t)
+	c.store.Put("f", "old")
+
+	m, dir := c.mount("soft", "--soft")
+	count := func(pattern string) int {
+		files, _ := filepath.Glob(filepath.Join(m.Dir(), "staging", pattern))
+		return len(files)
+	}
+
+	first := c.startWriter(filepath.Join(dir, "f"), []byte("first"))
+	c.store.Fail(func(*http.Request) *s3fake.Failure { return &s3fake.Failure{HangUp: true} })
+	if first.finish(nil) == nil {
+		t.Fatal("a write has succeeded without a store")
+	}
+	testenv.UntilWithin(t, 2*time.Minute, "the file is unsent", func() bool { return count("destination-*") == 1 })
+
+	second := c.startWriter(filepath.Join(dir, "f"), []byte("second"))
+	c.store.Fail(nil)
+	testenv.UntilWithin(t, time.Minute, "the file is dealt with", func() bool { return count("destination-*") == 0 })
+	c.must(second.finish(nil))
+	if !c.has("f", "second") || count("unsent-*") != 1 {
+		t.Errorf("the newer write has not won:\n%s", m.Log(20))
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 )
 
-// Final wraps s to convert retryable errors to StoreUnavailable. It should wrap the result of Retry.
-// Clients take Unavailable to mean that a Forebay server has failed.
+// Final wraps s to convert retryable errors to StoreUnavailable. It should wrap the result of
+// Retry. Clients take Unavailable to mean that a Forebay server has failed.
 func Final(s Store) Store { return final{s} }
 
 // final implements Final.

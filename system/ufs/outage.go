@@ -158,6 +158,7 @@ func (b *breaker) endProbe(err error) {
 
 	b.probing, b.probed = nil, b.h.Now()
 	b.silent = err == errNoResponse
+
 	switch {
 	case err == errNoResponse && b.away == nil && !b.failedLately():
 		return // The link may only be full.

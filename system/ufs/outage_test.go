@@ -59,8 +59,8 @@ func newAwayStore(t *testing.T) (*awayStore, ufs.Store) {
 	return inner, s
 }
 
-// TestOutageCostsOneProbe checks that many waiting callers cause one request a second, and that they
-// all succeed soon after the store's return.
+// TestOutageCostsOneProbe checks that many waiting callers cause one request a second, and that
+// they all succeed soon after the store's return.
 func TestOutageCostsOneProbe(t *testing.T) { testenv.Virtual(t, testOutageCostsOneProbe) }
 
 func testOutageCostsOneProbe(t *testing.T) {
@@ -78,6 +78,7 @@ func testOutageCostsOneProbe(t *testing.T) {
 				t.Error(err)
 			}
 		})
+
 		callers.Go(func() {
 			w, err := s.Create(t.Context(), fmt.Sprint(i), ufs.CreateOptions{WaitForStore: true})
 			if err != nil {

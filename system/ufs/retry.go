@@ -99,6 +99,7 @@ func (r *retry) backoff(ctx context.Context, attempt int, err error) bool {
 		}
 		return false
 	}
+
 	if !r.spend() || attempt >= r.o.Attempts || r.breaker.cause() != nil {
 		r.breaker.failed(err)
 		return false
@@ -113,9 +114,9 @@ func (r *retry) do(ctx context.Context, f func() error) (attempts int, err error
 }
 
 // change is like do, but once it has called f, it waits for a store that is away. Only a later
-// attempt can find out what the first one has done.
+// attempt can find out what the first one has done. It stops when the store is closed.
 func (r *retry) change(ctx context.Context, f func() error) (attempts int, err error) {
-	return r.doOrWait(ctx, f, func(error) bool { return true })
+	return r.doOrWait(ctx, f, func(error) bool { return r.breaker.ctx.Err() == nil })
 }
 
 func (r *retry) doOrWait(ctx context.Context, f func() error, wait func(error) bool) (attempts int, err error) {

@@ -25,6 +25,7 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, exclusive bool) {
 	defer f.unlock()
 
 	o := f.open
+	f.supersedeUnsent()
 	o.created = s.File()
 	if exclusive {
 		o.emptied = s.File()

@@ -148,6 +148,7 @@ func (h *Handle) markModified(d *draft) {
 	f := h.file
 	now := f.env.Host.Now()
 	if !d.dirty {
+		f.supersedeUnsent()
 		d.lockLosses = filelock.For(f.env.Client).Losses()
 		if due := now.Add(backgroundFlushDelay); due.After(d.flushAt) {
 			d.flushAt = due
@@ -247,8 +248,8 @@ func (f *File) setAttempt(a merge.Attempt) {
 	}
 }
 
-// setAside gives up unflushed changes, and leaves the copy in the staging directory for an
-// operator. Handles that have made some of them return EIO from then on. The node becomes stale,
+// setAside gives up unflushed changes, and leaves the copy in the staging directory, as an
+// unsent file. Handles that have made some of them return EIO from then on. The node becomes stale,
 // because its pages match no version. changing is held.
 func (f *File) setAside() {
 	o, d := f.open, f.open.draft
@@ -301,8 +302,8 @@ func (f *File) preserve(copy *staging.Copy) string {
 	return path
 }
 
-// resendIfSafe has the preserved copy at path uploaded later, if its flush may yet succeed. The locks
-// that protected a file would be gone by then. changing is held.
+// resendIfSafe has the preserved copy at path uploaded later, if its flush may yet succeed. The
+// locks that protected a file would be gone by then. changing is held.
 func (f *File) resendIfSafe(path string) {
 	d, s := f.open.draft, f.BaseStatus()
 	place, _ := f.open.locator.Place()
@@ -313,16 +314,26 @@ func (f *File) resendIfSafe(path string) {
 	last := f.LastStatus()
 	to := staging.Destination{
 		Path: place.Path, Base: s.File(), Length: d.copy.Length(), ModTime: last.ModTime,
-		Mode: last.PlainMode(), Owner: last.Owner, Group: last.Group,
+		Mode: last.PlainMode(), Group: last.Group,
 	}
 	if f.withdrawn {
 		to.Base = dfs.FileVersion{}
-		if dfs.ACLIn(last.Xattr, dfs.ACLXattr) != nil { // Without it, the mode would admit more users.
+		// The file would be created as this mount's user, and without an ACL.
+		if last.Owner != f.env.Client.Identity().User || dfs.ACLIn(last.Xattr, dfs.ACLXattr) != nil {
 			return
 		}
 	}
 
 	if err := f.env.resender.Add(path, to); err != nil {
 		f.env.Log.Error("an unsent file will not be uploaded", "file", place.Path, "at", path, "error", err)
+	}
+}
+
+// supersedeUnsent keeps an older unsent file from being uploaded in this one's place. changing is
+// held.
+func (f *File) supersedeUnsent() {
+	if f.env.resender.HasPending() {
+		place, _ := f.open.locator.Place()
+		f.env.resender.Supersede(place.Path)
 	}
 }

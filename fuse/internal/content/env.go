@@ -85,7 +85,6 @@ func NewEnv(cfg Config) *Env {
 
 // Start starts background work, which runs until ctx ends.
 func (e *Env) Start(ctx context.Context) {
-	e.Host.Go("fuse resend", func() { e.resender.Run(ctx) })
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
 	e.every(ctx, time.Second, "fuse followers", (*File).extendBacking)
@@ -93,6 +92,11 @@ func (e *Env) Start(ctx context.Context) {
 		f.ReleaseBackingIfDue(e.Host.Now())
 		f.retireIfIdle(0)
 	})
+}
+
+// StartResending uploads unsent files until ctx ends.
+func (e *Env) StartResending(ctx context.Context) {
+	e.Host.Go("fuse resend", func() { e.resender.Run(ctx) })
 }
 
 // every calls fn for each active file once per interval.

@@ -1,12 +1,14 @@
 package flush
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"log/slog"
-	"os"
-	"sync/atomic"
+	"maps"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/staging"
@@ -17,8 +19,8 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// The pause between attempts to upload the unsent files. It grows only while they are refused, since
-// an outage costs no upload.
+// The pause between attempts to upload the unsent files. It grows only while they are refused,
+// since an outage costs no upload.
 const (
 	minResendPause = 2 * time.Second
 	maxResendPause = time.Minute
@@ -41,25 +43,87 @@ type Resender struct {
 	Staging *staging.Dir
 	Log     *slog.Logger
 
-	idle atomic.Bool // the staging directory has no such files
+	mu      sync.Mutex
+	pending map[dfs.Path]*resend // by destination
+}
+
+// resend is an unsent file that is yet to be uploaded.
+type resend struct {
+	staging.Unsent
+	cancel context.CancelFunc // ends the latest attempt; guarded by Resender.mu
 }
 
 // Add gives the unsent file at path a destination in this mount's cluster.
 func (r *Resender) Add(path string, to staging.Destination) error {
 	to.Cluster = r.cluster()
-	defer r.idle.Store(false)
-	return r.Staging.SetDestination(path, to)
+	if err := r.Staging.SetDestination(path, to); err != nil {
+		return err
+	}
+
+	r.add(staging.Unsent{Destination: to, File: path})
+	return nil
+}
+
+func (r *Resender) add(u staging.Unsent) {
+	r.mu.Lock()
+	if r.pending == nil {
+		r.pending = map[dfs.Path]*resend{}
+	}
+	older := r.pending[u.Path]
+	r.pending[u.Path] = &resend{Unsent: u, cancel: func() {}}
+	r.mu.Unlock()
+
+	if older != nil && older.File != u.File {
+		r.Staging.DropDestination(older.Unsent)
+	}
+}
+
+// HasPending reports whether any file is yet to be uploaded.
+func (r *Resender) HasPending() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.pending) > 0
+}
+
+// Supersede leaves the unsent file for path, if there is one, to an operator, because a program is
+// writing that file again.
+func (r *Resender) Supersede(path dfs.Path) {
+	r.mu.Lock()
+	older := r.pending[path]
+	r.mu.Unlock()
+
+	if older != nil && r.end(older) {
+		r.Staging.DropDestination(older.Unsent)
+	}
+}
+
+// end stops the attempts for f, and reports whether it was pending.
+func (r *Resender) end(f *resend) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	if r.pending[f.Path] != f {
+		return false
+	}
+	f.cancel()
+	delete(r.pending, f.Path)
+	return true
 }
 
 func (r *Resender) cluster() dfs.Cluster { return fuseclient.For(r.Client).ClusterPin().Cluster() }
 
 // Run uploads files until ctx ends.
 func (r *Resender) Run(ctx context.Context) {
-	for pause := minResendPause; r.Host.Sleep(ctx, pause) == nil; {
-		if !r.cluster().Known() || r.idle.Swap(true) {
-			continue
+	for !r.cluster().Known() {
+		if r.Host.Sleep(ctx, minResendPause) != nil {
+			return
 		}
+	}
+	for _, u := range r.Staging.Unsent(r.cluster()) {
+		r.add(u)
+	}
 
+	for pause := minResendPause; r.Host.Sleep(ctx, pause) == nil; {
 		if refused := r.sendAll(ctx); refused {
 			pause = min(2*pause, maxResendPause)
 		} else {
@@ -68,20 +132,37 @@ func (r *Resender) Run(ctx context.Context) {
 	}
 }
 
+// oldestFirst returns the pending files in the order in which they were written.
+func (r *Resender) oldestFirst() []*resend {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.SortedFunc(maps.Values(r.pending), func(a, b *resend) int {
+		return cmp.Or(a.ModTime.Compare(b.ModTime), cmp.Compare(a.Path, b.Path))
+	})
+}
+
 func (r *Resender) sendAll(ctx context.Context) (refused bool) {
-	for _, u := range r.Staging.Unsent(r.cluster()) {
-		switch err := r.send(ctx, u); {
+	for _, f := range r.oldestFirst() {
+		attempt, cancel := r.Host.WithCancel(ctx)
+		r.mu.Lock()
+		f.cancel = cancel
+		r.mu.Unlock()
+
+		err := r.send(attempt, f.Unsent)
+		cancel()
+
+		switch {
+		case err == nil:
+			r.end(f)
+			r.Staging.RemoveUnsent(f.Unsent)
+			r.Log.Info("uploaded an unsent file", "file", f.Path)
 		case ctx.Err() != nil:
 			return false
-		case err == nil:
-			r.Staging.RemoveUnsent(u)
-			r.Log.Info("uploaded an unsent file", "file", u.Path)
-		case MaySucceedLater(err):
+		case MaySucceedLater(err) || dfs.IsKind(err, dfs.Incomplete): // The failed write may still be open.
 			refused = refused || !isOutage(err)
-			r.idle.Store(false)
-		case !errors.Is(err, os.ErrNotExist) || dfs.IsKind(err, dfs.NotFound):
-			r.Staging.DropDestination(u)
-			r.Log.Error("an unsent file will not be uploaded", "file", u.Path, "at", u.File, "error", err)
+		case r.end(f):
+			r.Staging.DropDestination(f.Unsent)
+			r.Log.Error("an unsent file will not be uploaded", "file", f.Path, "at", f.File, "error", err)
 		}
 	}
 	return refused
@@ -119,12 +200,7 @@ func (r *Resender) create(ctx context.Context, to staging.Destination) (*client.
 		return r.Client.Create(ctx, string(to.Path), modTime, client.WithIfVersion(to.Base), client.WithoutTakeover())
 	}
 
-	c := r.Client
-	if to.Owner != c.Identity().User {
-		c = c.As(dfs.Identity{User: to.Owner, Groups: []string{to.Group}})
-	}
-
-	w, err := c.Create(ctx, string(to.Path), modTime, client.WithMode(to.Mode))
+	w, err := r.Client.Create(ctx, string(to.Path), modTime, client.WithMode(to.Mode))
 	if err == nil && to.Mode&0o070 != 0 && w.Status().Group != to.Group {
 		w.Abort()
 		return nil, dfs.Errorf(dfs.Conflict, "create", string(to.Path), "it would not get its group %s", to.Group)

@@ -83,7 +83,12 @@ func (fs *FS) Restore(records *recovery.Records) (finish func(), err error) {
 }
 
 // Start starts background work, which runs until ctx ends.
-func (fs *FS) Start(ctx context.Context) { fs.Files.Start(ctx) }
+func (fs *FS) Start(ctx context.Context) {
+	fs.Files.Start(ctx)
+	if !fs.readOnly {
+		fs.Files.StartResending(ctx)
+	}
+}
 
 // Close releases what remains after the connection has ended.
 func (fs *FS) Close() { fs.Files.Close() }

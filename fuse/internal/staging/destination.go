@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// destinationPrefix replaces unsentPrefix in the name of the file that has a Destination, as JSON.
+	// destinationPrefix replaces unsentPrefix in the name of the file that has a Destination, as
+	// JSON.
 	destinationPrefix   = "destination-"
 	maxDestinationBytes = 64 << 10
 )
@@ -25,11 +26,11 @@ type Destination struct {
 	Cluster dfs.Cluster
 	Path    dfs.Path
 	// Base is the only version that the file may replace. If it is zero, Path must not exist.
-	Base         dfs.FileVersion
-	Length       int64 // bytes
-	Mode         uint32
-	Owner, Group string
-	ModTime      time.Time
+	Base    dfs.FileVersion
+	Length  int64 // bytes
+	Mode    uint32
+	Group   string
+	ModTime time.Time
 }
 
 // Unsent is an unsent file that has a Destination.
@@ -43,15 +44,8 @@ func destinationOf(unsent string) string {
 	return filepath.Join(dir, destinationPrefix+strings.TrimPrefix(name, unsentPrefix))
 }
 
-// SetDestination records where the unsent file at path belongs. Older unsent files with the same
-// destination lose theirs.
+// SetDestination records where the unsent file at path belongs.
 func (d *Dir) SetDestination(path string, to Destination) error {
-	for _, older := range d.Unsent(to.Cluster) {
-		if older.Path == to.Path {
-			d.DropDestination(older)
-		}
-	}
-
 	encoded, err := json.Marshal(to)
 	if err != nil {
 		return err
@@ -70,6 +64,7 @@ func (d *Dir) SetDestination(path string, to Destination) error {
 func (d *Dir) Unsent(cluster dfs.Cluster) (files []Unsent) {
 	names, _ := d.disk.List(d.Path)
 	slices.Sort(names)
+
 	for _, name := range names {
 		rest, ok := strings.CutPrefix(name, destinationPrefix)
 		if !ok {

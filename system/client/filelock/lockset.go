@@ -348,7 +348,7 @@ func (m *manager) returnDelegation(f *lockedFile, wanted bool) (ended host.Event
 		if !delegated { // The delegation was lost while waiting for updateMu.
 			return
 		}
-		_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or all locks are lost.
+		_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or the locks are lost.
 	})
 	return ended
 }

@@ -517,5 +517,5 @@ func (m *manager) releaseExcess(f *lockedFile) {
 	if !excess { // A concurrent request has already updated the master.
 		return
 	}
-	_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or all locks are lost.
+	_ = m.sendLockSet(m.view, f, nil, false) // This retries until it succeeds or the locks are lost.
 }

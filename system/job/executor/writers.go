@@ -78,7 +78,7 @@ func (f *writerFinder) detector(ctx context.Context, mount dfs.MountID) (ufs.Wri
 	case err == nil:
 		f.releases = append(f.releases, release)
 		detector, _ = ufs.As[ufs.WriterDetector](store)
-	case dfs.KindOf(err).Retryable():
+	case dfs.KindOf(err).Retryable() && !dfs.IsKind(err, dfs.StoreUnavailable):
 		return nil, err
 	}
 	f.detectors[mount] = detector

@@ -424,7 +424,7 @@ func testDataNodeDiesInWrite(parent *hdfsDirectory) {
 // testLostBlock checks that a write fails for good if all copies of some of its data are lost.
 func testLostBlock(d *hdfsDirectory) {
 	err := d.write("f", randomBytes(largeBytes), func() { d.stop(d.dataNodes(d.temporary())[1]...) })
-	if !dfs.IsKind(err, dfs.UnderStore) || !strings.Contains(err.Error(), "write the file again") {
+	if !dfs.IsKind(err, dfs.DataLost) || !strings.Contains(err.Error(), "write the file again") {
 		d.Errorf("the write: %v", err)
 	}
 	if got := names(d.T, d.store, ""); got != "" {

@@ -95,7 +95,7 @@ func (u *upload) write(ctx context.Context, offset int64, data []byte, end bool)
 			abandoned++
 			err = u.abandonBlock()
 		case len(b.replicas) == 0:
-			return dfs.Errorf(dfs.UnderStore, "", "", "all DataNodes that had the file's last block have failed, "+
+			return dfs.Errorf(dfs.DataLost, "", "", "all DataNodes that had the file's last block have failed, "+
 				"so write the file again: %v", b.failure)
 		case b.length < min(remaining, u.blockSize):
 			begin := u.finished + b.length - offset

@@ -42,6 +42,7 @@ type writer struct {
 	uncertain atomic.Bool
 
 	temp        string           // the absolute name of the temporary file, or "" if there is none
+	tempPath    string           // where it was created; temp names its inode, and so follows a rename
 	leaseHolder *client          // renews the temporary file's HDFS lease; nil unless the file is open
 	upload      *upload          // nil unless the temporary file is open
 	cipher      cipher.Stream    // nil outside encryption zones
@@ -91,6 +92,7 @@ func (w *writer) createTemp(c *client) error {
 	}
 
 	w.temp = path.Join(dir, s.temporaryName())
+	w.tempPath = w.temp
 	blockSize := cmp.Or(s.blockSize, c.defaults.BlockSize)
 	file, err := c.CreateFile(w.temp, int(cmp.Or(s.replication, int64(c.defaults.Replication))), blockSize, 0o600)
 	if err != nil {
@@ -131,6 +133,9 @@ func (w *writer) endUpload() {
 // discardTemp removes the temporary file. If that fails, the file stays hidden.
 func (w *writer) discardTemp() {
 	w.endUpload()
+	if w.uncertain.Load() { // The inode may be the published file.
+		w.temp = w.tempPath
+	}
 	if w.temp != "" {
 		_ = w.s.pool.use(func(c *client) error { return c.Remove(w.temp) })
 	}
@@ -299,6 +304,14 @@ func (w *writer) publish(ctx context.Context, c *client, o ufs.CommitOptions) (*
 	}
 	if exists && old.GetFileId() == w.finished.GetFileId() {
 		return old, nil
+	}
+
+	if w.uncertain.Load() { // Another program may have moved the published file, which must stay there.
+		if _, err := c.stat(w.tempPath); isAbsent(err) {
+			return nil, dfs.Errorf(dfs.UnderStore, "", "", "the file has been moved since: check what is there")
+		} else if err != nil {
+			return nil, err
+		}
 	}
 
 	if err := o.If.Check(o.Path, exists, entryOf(o.Path, old).Fingerprint); err != nil {

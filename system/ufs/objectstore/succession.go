@@ -29,9 +29,8 @@ func (s *Store) bucket() Bucket { return Latest(s.opened) }
 
 // ContinueWith implements ufs.Continuer.
 func (s *Store) ContinueWith(next ufs.Store) {
-	if old, ok := s.bucket().(succeeded); ok {
-		if b, _ := BucketOf(next); b != nil && b != s.bucket() {
-			old.succession().next.Store(&b)
-		}
+	old, ok := s.opened.(succeeded)
+	if b, _ := BucketOf(next); ok && b != nil && b != s.bucket() {
+		old.succession().next.CompareAndSwap(nil, &b) // A store that was replaced has no more say.
 	}
 }

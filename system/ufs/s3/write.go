@@ -88,7 +88,7 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
 	send := func(o minio.PutObjectPartOptions) (objectstore.Part, error) {
 		o.DisableContentSha256 = true
-		part, err := u.latest().core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)), o)
+		part, err := objectstore.Latest(u.bucket).core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)), o)
 		return objectstore.Part{Number: number, ETag: part.ETag}, err
 	}
 
@@ -122,7 +122,7 @@ func mayRejectCRC(err error) bool {
 func (u upload) CopyPart(
 	ctx context.Context, number int, source objectstore.Object, offset, length int64,
 ) (objectstore.Part, error) {
-	part, err := u.latest().core.CopyObjectPart(ctx, u.name, source.Key, u.name, u.key, u.id, number, offset, length,
+	part, err := objectstore.Latest(u.bucket).core.CopyObjectPart(ctx, u.name, source.Key, u.name, u.key, u.id, number, offset, length,
 		map[string]string{sourceCondition: `"` + source.Version + `"`})
 	if err == nil && part.ETag == "" {
 		err = errCopyUnconfirmed
@@ -155,7 +155,7 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Co
 	}
 
 	return conditionally(minio.PutObjectOptions{}, c, func(o minio.PutObjectOptions) (minio.UploadInfo, error) {
-		return u.latest().once.CompleteMultipartUpload(ctx, u.name, u.key, u.id, listed, o)
+		return objectstore.Latest(u.bucket).once.CompleteMultipartUpload(ctx, u.name, u.key, u.id, listed, o)
 	})
 }
 
@@ -174,6 +174,3 @@ func (b *bucket) AbortUpload(ctx context.Context, key, id string) error {
 	}
 	return err
 }
-
-// latest returns the bucket with the newest credentials.
-func (b *bucket) latest() *bucket { return objectstore.Latest(b) }

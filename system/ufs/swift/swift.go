@@ -116,6 +116,7 @@ func (b *bucket) call(ctx context.Context, r swift.RequestOpts) (*http.Response,
 	} else if err != nil {
 		return nil, err
 	}
+
 	r.Container = cmp.Or(r.Container, b.name)
 	r.OnReAuth = func() (string, error) { return b.connection.StorageUrl, nil }
 	response, _, err := b.connection.Call(ctx, address, r)

@@ -282,7 +282,9 @@ func (m *spaceManager) evictOne(tierIndex int, urgent bool) bool {
 		return true
 	}
 
-	if urgent && m.index.overcommitted((*share).held) {
+	// New data goes to a slower tier while that has room, so no pinned file needs to leave for it.
+	hasRoom := func(t *tier.Tier) bool { return t.Accepting() == nil && t.BelowHigh(0) }
+	if urgent && !slices.ContainsFunc(m.tiers[tierIndex+1:], hasRoom) && m.index.overcommitted((*share).held) {
 		if key, ok := m.index.pinnedVictim(m.index.heldOverGuarantee(), tierIndex); ok {
 			m.dropAndUnlock(key)
 			return true

@@ -14,8 +14,8 @@ import (
 // awaitStore uses the under store with a long deadline. No step may fail for an outage of the store
 // while there is time left.
 func awaitStore(ctx context.Context, u *user.User) error {
-	const patience, margin = 2 * time.Minute, 20 * time.Second
-	ctx, cancel := u.Node.WithTimeout(ctx, patience)
+	const timeout, margin = 2 * time.Minute, 20 * time.Second
+	ctx, cancel := u.Node.WithTimeout(ctx, timeout)
 	defer cancel()
 
 	err := useStore(ctx, u)

@@ -76,7 +76,7 @@ func (t *content) replicateBlock(
 	for want := min(replicas, have+others); have < want; have++ {
 		n, err := t.copyBlock(ctx, index, p)
 		copied += n
-		if dfs.IsKind(err, dfs.ResourceExhausted) {
+		if dfs.IsKind(err, dfs.ResourceExhausted) || dfs.IsKind(err, dfs.NoSpace) {
 			err = dfs.Errorf(dfs.NoSpace, "copy block", string(t.status.Path),
 				"no other worker has room for %s: start more workers, or persist files and free some", t.status.Path)
 		}

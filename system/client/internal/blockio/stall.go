@@ -19,7 +19,8 @@ import (
 // chunk.
 //
 // A stream that needs an under store may be silent because that store is away, so the detector asks
-// the worker. Such a stream waits for as long as any other operation waits for a store.
+// the worker. Such a stream waits for Config.Timeout. If its caller waits for longer, it then moves
+// to another worker, or else stays.
 type stallDetector struct {
 	c        *engine
 	store    storeUser
@@ -30,7 +31,9 @@ type stallDetector struct {
 	limit   atomic.Int64  // the number of intervals that a step may take
 	stalled atomic.Bool   // the stream was canceled for a stall
 	// storeAway is set before stalled, if the stream has waited too long for its under store.
-	storeAway atomic.Bool
+	storeAway   atomic.Bool
+	stays       atomic.Bool // no other worker can take the stream over
+	hasDeadline bool
 }
 
 // storeUser names the worker of a stream, and the under-store mount that it may need, or 0.
@@ -48,6 +51,7 @@ var errStoreAway = dfs.Errorf(dfs.StoreUnavailable, "reach the under store", "",
 // newStallDetector starts monitoring a stream until ctx ends. cancel must cancel the stream.
 func (c *engine) newStallDetector(ctx context.Context, cancel context.CancelFunc, store storeUser) *stallDetector {
 	w := &stallDetector{c: c, store: store, interval: max(c.Config.Timeout/2, time.Millisecond), cancel: cancel}
+	_, w.hasDeadline = ctx.Deadline()
 	w.limit.Store(1)
 	c.Host.Go("stall-detector", func() { w.run(ctx) })
 	return w
@@ -69,18 +73,19 @@ func (w *stallDetector) run(ctx context.Context) {
 	for w.c.Host.Sleep(ctx, w.interval) == nil {
 		now := w.steps.Load()
 		if now%2 == 0 || now != before {
-			before, silent, failing = now, 0, 0
+			before = now
+			silent = 0
+			failing = 0
 			continue
 		}
 
-		_, bounded := ctx.Deadline()
 		store := w.checkStore(ctx)
 		switch away := store.GetFailing() || store.GetSilent(); {
 		case w.steps.Load() != now:
-		case away && (bounded || w.c.Hard.Load()):
+		case away && w.waits() && w.stays.Load():
 			w.c.NoteStoreOutage(errStoreAway)
 			silent = -1 // The stream gets a whole interval after the store's return.
-		case store.GetFailing():
+		case store.GetFailing() || (away && w.waits()):
 			failing++
 		default:
 			silent++
@@ -96,6 +101,9 @@ func (w *stallDetector) run(ctx context.Context) {
 	}
 }
 
+// waits reports whether the caller waits for an under store beyond Config.Timeout.
+func (w *stallDetector) waits() bool { return w.hasDeadline || w.c.Hard.Load() }
+
 // checkStore returns nil if the stream needs no under store, or the worker does not respond.
 func (w *stallDetector) checkStore(ctx context.Context) *pb.CheckStoreResponse {
 	if w.store.mount == 0 {
@@ -108,9 +116,12 @@ func (w *stallDetector) checkStore(ctx context.Context) *pb.CheckStoreResponse {
 	return response
 }
 
-// stalledError returns the error for a canceled stream. It is retryable if the worker has stalled.
+// stalledError returns the error for a canceled stream. It is retryable unless its caller has
+// waited long enough for an under store.
 func stalledError(op, address, did string, w *stallDetector) error {
-	if w.storeAway.Load() {
+	if w.storeAway.Load() && w.waits() {
+		return errStoreAway
+	} else if w.storeAway.Load() {
 		return session.GaveUp(context.DeadlineExceeded, errStoreAway)
 	}
 	return dfs.Errorf(dfs.Unavailable, op, address,

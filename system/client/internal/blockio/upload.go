@@ -220,6 +220,9 @@ func (u *upload) drop() {
 	u.buffered = nil
 	u.bufferedBytes = 0
 	u.replayable = false
+	if u.stall != nil {
+		u.stall.stays.Store(true)
+	}
 }
 
 // restart connects to the next worker and replays the buffer. failure is the previous worker's
@@ -240,7 +243,7 @@ func (u *upload) restart(failure error) error {
 			if err := u.failed(failure); err != nil {
 				return err
 			}
-			if u.search.Expired() {
+			if u.search.Expired() && !dfs.IsKind(failure, dfs.StoreUnavailable) { // awaitWorkers times that.
 				return u.searchFailed(failure)
 			}
 		}
@@ -347,7 +350,7 @@ func (u *upload) failed(failure error) error {
 	case dfs.Unavailable, dfs.DeadlineExceeded:
 		u.c.workers.suspect(u.worker.Address)
 	case dfs.ResourceExhausted, dfs.NoSpace, dfs.Corrupted, dfs.Unknown, dfs.Canceled:
-	case dfs.StoreUnavailable: // The worker cannot read a source.
+	case dfs.StoreUnavailable: // Another worker may reach the store.
 		if !u.replayable {
 			return session.GaveUp(context.DeadlineExceeded, failure)
 		}
@@ -389,6 +392,9 @@ func (u *upload) replay(w *Worker) error {
 	}
 
 	u.stream, u.cancel, u.stall = stream, cancel, u.c.newStallDetector(inner, cancel, store)
+	if live, err := u.c.workers.get(u.ctx); !u.replayable || err != nil || len(live.Workers()) < 2 {
+		u.stall.stays.Store(true)
+	}
 	if err := u.message(&pb.WriteRequest{Header: u.header}); err != nil {
 		return err
 	}

@@ -187,7 +187,7 @@ func Retryable(err error) bool {
 // includes NotLeader, because the next leader may commit what the old one proposed.
 func mayHaveApplied(err error) bool {
 	switch dfs.KindOf(err) {
-	case dfs.SessionExpired, dfs.ResourceExhausted, dfs.StoreUnavailable:
+	case dfs.SessionExpired, dfs.ResourceExhausted:
 		return false
 	}
 	return true

@@ -532,3 +532,10 @@ func (m *StateMachine) Locks(r inodestore.Reader, req *Request, p dfs.Path) ([]d
 	}
 	return held, err
 }
+
+// LocksAreScarce reports whether half as many files have locks as may, counting expired locks.
+func (e *Evaluator) LocksAreScarce() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return len(e.locks.files) >= maxLockedFiles/2
+}

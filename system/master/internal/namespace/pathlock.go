@@ -109,8 +109,8 @@ func (e *Evaluator) lock(ctx context.Context, c *PathLock) (*PathLock, error) {
 	}
 }
 
-// awaitLocks waits for a change of the lock table. Unless only that can help the caller, it wakes up
-// regularly to see whether a holder or another waiter has become stuck.
+// awaitLocks waits for a change of the lock table. Unless only that can help the caller, it wakes
+// up regularly to see whether a holder or another waiter has become stuck.
 func (e *Evaluator) awaitLocks(ctx context.Context, change host.Event, needsChange bool) error {
 	if needsChange {
 		return change.Wait(ctx)

@@ -40,6 +40,9 @@ const (
 	renameBackoffMax = 10 * time.Second
 )
 
+// removalTimeout limits the removals of one attempt.
+const removalTimeout = 20 * time.Second
+
 // maxCopiedFiles bounds storeRename.copies. Further files lose their cached data at the next sync.
 const maxCopiedFiles = 1 << 20
 
@@ -197,18 +200,23 @@ func (s *storeRename) moveUnpersisted(
 		return dfs.Errorf(dfs.NotFound, "rename", string(s.record.From), "its write was abandoned")
 	}
 
+	// A removal would wait for a store that is away, without the reports and checks of changeStore.
+	removing, cancel := s.c.Host.WithTimeout(ctx, removalTimeout)
+	defer cancel()
+
 	if !source.IsDir() && namespace.MayBeInStore(source) {
 		var attempted time.Time
 		if o.Resume {
 			attempted = s.record.Began
 		}
-		if err := removeFile(ctx, at, s.record.From, source, attempted); err != nil && !understore.IsAbsent(err) {
+		err := removeFile(removing, at, s.record.From, source, attempted)
+		if err != nil && !understore.IsAbsent(err) {
 			return err
 		}
 	}
 
 	if !o.NoReplace && !s.record.Overwrites {
-		if err := s.removeReplaced(ctx, at.Store, target, source.IsDir()); err != nil {
+		if err := s.removeReplaced(removing, at.Store, target, source.IsDir()); err != nil {
 			return err
 		}
 	}

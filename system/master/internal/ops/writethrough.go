@@ -67,7 +67,7 @@ func (c *call) changeStore(ctx context.Context, r *namespace.Request, change fun
 	switch dfs.KindOf(err) {
 	case dfs.DeadlineExceeded, dfs.Canceled, dfs.Unavailable, dfs.Unknown:
 		return err
-	case dfs.StoreUnavailable: // This attempt has not reached the store.
+	case dfs.StoreUnavailable: // The outcome of this attempt is known, unlike that of an earlier one.
 		if resumed {
 			return err
 		}

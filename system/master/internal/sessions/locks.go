@@ -89,7 +89,7 @@ func (t *Tracker) ExpireLocks() {
 }
 
 // discardExpiredLocks deletes the locks of the sessions that have been among expired for
-// ExpiredLockRetention.
+// ExpiredLockRetention, and sooner if other locks might not fit.
 func (t *Tracker) discardExpiredLocks(expired []dfs.SessionID) {
 	now := t.Host.Now()
 	since := make(map[dfs.SessionID]time.Time, len(expired))
@@ -100,7 +100,7 @@ func (t *Tracker) discardExpiredLocks(expired []dfs.SessionID) {
 		}
 
 		since[id] = at
-		if now.Sub(at) > ExpiredLockRetention {
+		if now.Sub(at) > ExpiredLockRetention || t.Evaluator.LocksAreScarce() {
 			_ = t.Evaluator.DiscardExpiredLocks(t.Ctx, id) // After an error, the next call tries again.
 		}
 	}

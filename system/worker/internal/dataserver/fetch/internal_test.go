@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestFailedRunKinds checks that a fetch timeout becomes StoreUnavailable, other errors pass through, a
-// closed fetcher returns Unavailable, and failed fetches are unregistered.
+// TestFailedRunKinds checks that a fetch timeout becomes StoreUnavailable, other errors pass
+// through, a closed fetcher returns Unavailable, and failed fetches are unregistered.
 func TestFailedRunKinds(t *testing.T) {
 	for _, test := range []struct {
 		name   string
