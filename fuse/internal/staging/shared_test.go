@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // fillableFile writes only half of the bytes while its disk is full.
@@ -45,7 +46,9 @@ func newSharedCopy(t *testing.T, full *bool, yield func(int64), memoryBytes int6
 }
 
 // TestCacheYieldsFirst checks that a write uses no memory if the cache can make room.
-func TestCacheYieldsFirst(t *testing.T) {
+func TestCacheYieldsFirst(t *testing.T) { testenv.Virtual(t, testCacheYieldsFirst) }
+
+func testCacheYieldsFirst(t *testing.T) {
 	full := true
 	content := newSharedCopy(t, &full, func(int64) { full = false }, 1<<20)
 	defer content.Copy.Release()
@@ -56,7 +59,9 @@ func TestCacheYieldsFirst(t *testing.T) {
 }
 
 // TestOverflow compares a copy with a model, while its disk is full half of the time.
-func TestOverflow(t *testing.T) {
+func TestOverflow(t *testing.T) { testenv.Virtual(t, testOverflow) }
+
+func testOverflow(t *testing.T) {
 	full := false
 	content := newSharedCopy(t, &full, func(int64) {}, 2<<20)
 	c := content.Copy
@@ -116,7 +121,9 @@ func TestOverflow(t *testing.T) {
 
 // TestOverflowIsBounded checks that writes fail at the limit of the memory, and that a copy that
 // cannot be written in full is not left as an unsent file.
-func TestOverflowIsBounded(t *testing.T) {
+func TestOverflowIsBounded(t *testing.T) { testenv.Virtual(t, testOverflowIsBounded) }
+
+func testOverflowIsBounded(t *testing.T) {
 	full := true
 	content := newSharedCopy(t, &full, func(int64) {}, 2*pageBytes)
 	c := content.Copy

@@ -348,6 +348,7 @@ func testHDFSFailures(t *testing.T, b *table) {
 		{"LostBlock", testLostBlock},
 		{"IdleWriter", testIdleWriter},
 		{"LostReplyInWrite", testLostReplyInWrite},
+		{"AbortAfterLostReply", testAbortAfterLostReply},
 		{"HungNameNode", testHungNameNode},
 		{"SafeMode", testSafeMode},
 		{"Failover", testFailover},
@@ -452,6 +453,27 @@ func testLostReplyInWrite(d *hdfsDirectory) {
 
 		d.expect("f", content)
 		must(d.T, d.store.Remove(d.Context(), "f"))
+	}
+}
+
+// testAbortAfterLostReply gives up a commit whose reply is lost. The file must stay if the rename
+// has taken effect.
+func testAbortAfterLostReply(d *hdfsDirectory) {
+	d.put("f", []byte("old"))
+	for n, lost := 1, true; lost; n++ {
+		w, err := d.store.Create(d.Context(), "f", ufs.CreateOptions{})
+		must(d.T, err)
+		_, err = w.Prepare(d.Context())
+		must(d.T, err)
+
+		wasLost := d.s.Proxy.LoseReply(n)
+		_, _ = w.Commit(d.Context(), ufs.CommitOptions{Mode: 0o644})
+		lost = wasLost()
+		w.Abort()
+
+		time.Sleep(time.Second) // Abort works in the background.
+		_, err = d.store.Stat(d.Context(), "f")
+		must(d.T, err)
 	}
 }
 

@@ -54,7 +54,9 @@ func testRotation(t *testing.T) {
 }
 
 // TestRotationDuringUpload checks that an upload in parts continues with a new token.
-func TestRotationDuringUpload(t *testing.T) {
+func TestRotationDuringUpload(t *testing.T) { testenv.Virtual(t, testRotationDuringUpload) }
+
+func testRotationDuringUpload(t *testing.T) {
 	server := s3fake.Start(t)
 	token := writeFile(t, "first")
 	options := server.Options()
