@@ -32,7 +32,8 @@ func TestLoadWithTooManyReplicas(t *testing.T) {
 	b.writeUncached(3)
 
 	j := b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/d"}, Replicas: 3}))
-	if j.State != proto.JobState_JOB_DONE || len(j.Problems) != 1 || !strings.Contains(j.Problems[0], "2 of 3 replicas") {
+	if j.State != proto.JobState_JOB_DONE || len(j.Problems) != 1 ||
+		!strings.Contains(j.Problems[0], "2 of 3 replicas") {
 		t.Errorf("job = %v, want it done with one warning", j)
 	}
 	b.wantReplicas("after the load", "/d/0", 2)

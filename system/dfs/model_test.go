@@ -33,7 +33,8 @@ func TestKindsAreAppendOnly(t *testing.T) {
 			t.Errorf("%v is number %d, want %d, with a name of its own", k, uint32(k), i)
 		}
 		seen[k.String()] = true
-		if want := k == NotLeader || k == Unavailable || k == ResourceExhausted || k == StoreUnavailable; k.Retryable() != want {
+		want := k == NotLeader || k == Unavailable || k == ResourceExhausted || k == StoreUnavailable
+		if k.Retryable() != want {
 			t.Errorf("%v: retryable %v", k, k.Retryable())
 		}
 	}

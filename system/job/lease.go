@@ -451,7 +451,8 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 		reason := fmt.Sprintf("%d of %d files failed", counts.Failed, max(counts.Found, counts.Done+counts.Failed))
 		if k.Name == Load && e.job.Finishing && dfs.Kind(e.job.ErrorKind) == dfs.NoSpace {
 			reason = fmt.Sprintf("%d of %d files were evicted again before the load ended: make room with "+
-				"'forebay fs free', keep these files with 'forebay fs pin', or add workers", counts.Failed, counts.Found)
+				"'forebay fs free', keep these files with 'forebay fs pin', or add workers",
+				counts.Failed, counts.Found)
 		}
 		if k.Name == Consistency {
 			reason = fmt.Sprintf("%d paths differ from the under stores, or could not be compared", counts.Failed)

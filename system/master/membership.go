@@ -142,7 +142,8 @@ func (m *Master) Announce(ctx context.Context, req *proto.AnnounceRequest) (*pro
 
 	isMember := slices.ContainsFunc(members, func(other journal.Member) bool { return other.ID == req.GetMember() })
 	if !isMember || req.Member == m.cfg.ID || req.Address == "" || len(req.Address) > maxAddressBytes {
-		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "", "the request needs a follower's ID and address"))
+		return nil, rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, op, "",
+			"the request needs a follower's ID and address"))
 	}
 
 	if err := l.Evaluator.SetAddress(ctx, req.Member, req.Address); err != nil {

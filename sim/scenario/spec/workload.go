@@ -172,7 +172,8 @@ func OperationNames() []string {
 		"contended-create", "read", "remove", "rename", "replace", "external-change", "rmtree", "scan", "stat",
 		"external-walk", "read-shuffled",
 		"external-symlink", "walk", "write", "xattr", "import", "quota", "compose", "record", "read-in-order",
-		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "await-store", "external-overwrite",
+		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "await-store",
+		"external-overwrite",
 		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy", "commit-output",
 		"shared-names",
 	}, FUSEOperations...)

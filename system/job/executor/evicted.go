@@ -32,7 +32,8 @@ func (t *attempt) checkStillCached(ctx context.Context) error {
 	}
 
 	for _, root := range t.job.Roots {
-		w := &walk{ctx: ctx, c: t.c, root: root, opts: []client.StatOption{noSync(), client.WithLocations()}, visit: visit}
+		opts := []client.StatOption{noSync(), client.WithLocations()}
+		w := &walk{ctx: ctx, c: t.c, root: root, opts: opts, visit: visit}
 		if err := w.run(""); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 			return err
 		}

@@ -109,8 +109,9 @@ key_stash_file = %[2]s/stash
 		"dfs.namenode.kerberos.principal": "hdfs/localhost@TEST", "dfs.namenode.keytab.file": keytab,
 		"dfs.datanode.kerberos.principal": "hdfs/localhost@TEST", "dfs.datanode.keytab.file": keytab,
 		"dfs.web.authentication.kerberos.principal": "HTTP/localhost@TEST",
-		"dfs.encrypt.data.transfer":                 "true", "dfs.encrypt.data.transfer.cipher.suites": "AES/CTR/NoPadding",
-		"dfs.http.policy": "HTTPS_ONLY", "dfs.datanode.https.address": "127.0.0.1:0",
+		"dfs.encrypt.data.transfer":                 "true",
+		"dfs.encrypt.data.transfer.cipher.suites":   "AES/CTR/NoPadding",
+		"dfs.http.policy":                           "HTTPS_ONLY", "dfs.datanode.https.address": "127.0.0.1:0",
 		"dfs.namenode.https-address.cluster.a": "127.0.0.1:0", "dfs.namenode.https-address.cluster.b": "127.0.0.1:0",
 	}
 

@@ -6,7 +6,7 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Succession, if a Bucket embeds it, lets the work in progress on that bucket continue with new
+// Succession lets the work in progress on a Bucket that embeds it continue with new
 // credentials. The bucket's uploads must send each request through Latest.
 type Succession struct{ next atomic.Pointer[Bucket] }
 

@@ -88,7 +88,8 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
 	send := func(o minio.PutObjectPartOptions) (objectstore.Part, error) {
 		o.DisableContentSha256 = true
-		part, err := objectstore.Latest(u.bucket).core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)), o)
+		core := objectstore.Latest(u.bucket).core
+		part, err := core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)), o)
 		return objectstore.Part{Number: number, ETag: part.ETag}, err
 	}
 
@@ -122,7 +123,8 @@ func mayRejectCRC(err error) bool {
 func (u upload) CopyPart(
 	ctx context.Context, number int, source objectstore.Object, offset, length int64,
 ) (objectstore.Part, error) {
-	part, err := objectstore.Latest(u.bucket).core.CopyObjectPart(ctx, u.name, source.Key, u.name, u.key, u.id, number, offset, length,
+	core := objectstore.Latest(u.bucket).core
+	part, err := core.CopyObjectPart(ctx, u.name, source.Key, u.name, u.key, u.id, number, offset, length,
 		map[string]string{sourceCondition: `"` + source.Version + `"`})
 	if err == nil && part.ETag == "" {
 		err = errCopyUnconfirmed

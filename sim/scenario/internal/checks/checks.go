@@ -283,8 +283,8 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint64,
 // they are evicted.
 var leaveCachedBlocks = []string{
 	"overwrite", "contended-rename", "mount", "job", "mirror", "migrate", "external-create", "external-symlink",
-	"external-change", "import", "quota", "compose", "flush", "atomic-write", "await-store", "external-overwrite", "share",
-	"external-walk", "read-shuffled",
+	"external-change", "import", "quota", "compose", "flush", "atomic-write", "await-store", "external-overwrite",
+	"share", "external-walk", "read-shuffled",
 	"compaction", "broadcast", "commit-output",
 	"tenants", "symlinks", "snapshot",
 }

@@ -277,7 +277,9 @@ func testReclaim(t *testing.T) {
 			}
 		}
 
-		must(l.lock(before, &proto.LockFile{Path: string(path), Inode: id, Locks: c.held, Delegate: c.delegated, Key: key}))
+		must(l.lock(before, &proto.LockFile{
+			Path: string(path), Inode: id, Locks: c.held, Delegate: c.delegated, Key: key,
+		}))
 		must(false, l.e.CloseSession(background, before.Session))
 		must(l.lock(other, &proto.LockFile{Path: string(path), Inode: id, Locks: c.meanwhile, Delegate: true}))
 		must(l.lock(other, &proto.LockFile{Inode: id}))

@@ -79,7 +79,8 @@ func (t *Tracker) ExpireLocks() {
 			return
 		}
 		if lost {
-			t.Log.Warn("the locks of an unresponsive client have expired", "session", uint64(id), "silent", t.silence(id))
+			t.Log.Warn("the locks of an unresponsive client have expired",
+				"session", uint64(id), "silent", t.silence(id))
 		}
 	}
 

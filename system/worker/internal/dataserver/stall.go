@@ -78,7 +78,8 @@ func (s *Server) CheckStore(ctx context.Context, q *proto.CheckStoreRequest) (*p
 
 	store, err := s.c.Mount(opening, dfs.MountID(q.MountId))
 	if err != nil {
-		return &proto.CheckStoreResponse{Failing: dfs.IsKind(err, dfs.StoreUnavailable), Silent: opening.Err() != nil}, nil
+		failing := dfs.IsKind(err, dfs.StoreUnavailable)
+		return &proto.CheckStoreResponse{Failing: failing, Silent: opening.Err() != nil}, nil
 	}
 
 	failing, silent := ufs.CheckAvailable(ctx, store)

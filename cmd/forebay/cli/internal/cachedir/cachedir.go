@@ -471,7 +471,8 @@ func (d *Dir) UnsentFiles() (n int) {
 	entries, _ := os.ReadDir(d.StagingDir())
 	for _, entry := range entries {
 		info, err := entry.Info()
-		if err == nil && info.Mode().IsRegular() && info.Size() > 0 && !strings.HasPrefix(entry.Name(), "destination-") {
+		isData := !strings.HasPrefix(entry.Name(), "destination-")
+		if err == nil && isData && info.Mode().IsRegular() && info.Size() > 0 {
 			n++
 		}
 	}
