@@ -49,9 +49,10 @@ func ParseTrigger(text string) (Trigger, error) {
 var (
 	DefaultTriggers = []string{
 		"pause-leader:500ms", "kill-leader:5s", "cut-leader:5s", "slow-leader:5s", "stall-leader-disk:10s",
-		"kill-masters:3s", "kill-masters:20s", "restart-worker:3s", "kill-all:3s", "outage:10s", "outage:45s",
-		"stall-store:10s", "stall-store:45s",
+		"kill-masters:3s", "kill-masters:20s", "restart-worker:3s", "kill-all:3s", "outage:10s", "stall-store:10s",
 	}
+	// LongOutages outlast the clients' timeout. The experiment omits them, like its baseline.
+	LongOutages  = []string{"outage:45s", "stall-store:45s"}
 	DefaultLoads = []int{30, 50, 60, 70, 90}
 )
 

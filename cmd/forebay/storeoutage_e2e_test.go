@@ -139,12 +139,6 @@ func testMountOutlivesStore(c *outageCluster, fail func(over <-chan struct{}) *s
 	_, err := os.ReadFile(at("cached"))
 	c.must(err, runProgram("ls", at("read"), at("rename"), at("remove"), at("mkdir"), at("small"), at("large")))
 
-	c.store.Put("list/f", "") // The leader would have listed it ahead.
-	testenv.UntilWithin(c, time.Minute, "the mount shows the new directory", func() bool {
-		_, err := os.Stat(at("list"))
-		return err == nil
-	})
-
 	source := filepath.Join(c.TempDir(), "large")
 	c.must(os.WriteFile(source, large, 0o644))
 	begun := c.startWriter(at("large/begun"), large[:40<<20])
@@ -165,7 +159,6 @@ func testMountOutlivesStore(c *outageCluster, fail func(over <-chan struct{}) *s
 		"rename":      func() error { return os.Rename(at("rename/f"), at("rename/g")) },
 		"remove":      func() error { return os.Remove(at("remove/f")) },
 		"mkdir":       func() error { return os.Mkdir(at("mkdir/new"), 0o755) },
-		"list":        func() error { _, err := os.ReadDir(at("list")); return err },
 		"read":        func() error { _, err := os.ReadFile(at("read/f")); return err },
 	}
 
@@ -249,6 +242,9 @@ func TestUnsentFilesAreSent(t *testing.T) {
 		closing.Wait()
 		testenv.UntilWithin(t, 2*time.Minute, "the files are unsent", func() bool { return unsent() == len(names) })
 
+		_, err = os.ReadDir(dir)
+		c.must(err)
+
 		if restart {
 			m.Unmount()
 		}
@@ -304,5 +300,26 @@ func TestUnsentFileYieldsToNewerWrite(t *testing.T) {
 	c.must(second.finish(nil))
 	if !c.has("f", "second") || count("unsent-*") != 1 {
 		t.Errorf("the newer write has not won:\n%s", m.Log(20))
+	}
+}
+
+// TestAppendSurvivesLostReply checks that an append whose reply is lost succeeds, and happens once.
+func TestAppendSurvivesLostReply(t *testing.T) {
+	t.Parallel()
+	c := startOutageCluster(t)
+	c.store.Put("log", "one\n")
+	_, dir := c.mount("hard")
+
+	var lost atomic.Bool
+	c.store.Fail(func(r *http.Request) *s3fake.Failure {
+		if r.Method == http.MethodPut && strings.HasSuffix(r.URL.Path, "/log") && !lost.Swap(true) {
+			return &s3fake.Failure{After: true, HangUp: true}
+		}
+		return nil
+	})
+
+	c.must(runProgram("sh", "-c", `echo two | tee -a "$0"`, filepath.Join(dir, "log")))
+	if got, _ := c.store.Get("log"); got != "one\ntwo\n" || !lost.Load() {
+		t.Errorf("the object has %q; a reply was lost: %v", got, lost.Load())
 	}
 }

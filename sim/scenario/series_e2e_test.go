@@ -40,6 +40,10 @@ func TestAllScenariosRun(t *testing.T) {
 				s.Groups[i].Rate, s.Groups[i].From = 4, 0
 			}
 
+			if s.Name == "brownout" { // Its clients spend the outage waiting.
+				s.Duration += 10 * time.Second
+			}
+
 			r := mustRunInTurn(t, s)
 			few := 200
 			if s.Name == "trace-replay" {
@@ -88,8 +92,7 @@ config: {client.prefetch: false}
 	}
 
 	f := down.Impacts[0]
-	if f.Failed == 0 || f.LastFailure < 3*time.Second || f.LastFailure > 8*time.Second ||
-		f.Serving != 0 || f.Complete != 0 {
+	if f.Failed != 0 || f.Worst < 3*time.Second || f.Worst > 10*time.Second || f.Serving != 0 || f.Complete != 0 {
 		t.Errorf("an outage of 5 s: %+v", f)
 	}
 

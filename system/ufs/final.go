@@ -20,8 +20,11 @@ type final struct{ Store }
 // Unwrap returns the wrapped store, for As.
 func (f final) Unwrap() Store { return f.Store }
 
-// OutagePause is how long a client waits before it sends a call again that has met an outage.
-const OutagePause = 2 * time.Second
+// How long a client waits before it sends a failed call again.
+const (
+	OutagePause  = 2 * time.Second        // if the store is away
+	failurePause = 200 * time.Millisecond // if only this call may have failed
+)
 
 // OutageError converts a retryable dfs.Error to StoreUnavailable, keeping its message and wrapping
 // it. It returns any other error, including nil, unchanged.
@@ -31,7 +34,8 @@ func OutageError(err error) error {
 		return err
 	}
 	return &dfs.Error{
-		Kind: dfs.StoreUnavailable, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: err, RetryAfter: OutagePause,
+		Kind: dfs.StoreUnavailable, Op: e.Op, Path: e.Path, Detail: e.Detail, Err: err,
+		RetryAfter: max(e.RetryAfter, failurePause),
 	}
 }
 

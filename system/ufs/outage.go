@@ -144,13 +144,16 @@ func (b *breaker) probe() error {
 	case err != nil && ctx.Err() != nil:
 		return errNoResponse
 	case dfs.IsKind(err, dfs.Unavailable):
-		return dfs.Errorf(dfs.Unavailable, "reach the under store", "", "%s", dfs.DetailOf(err))
+		return errAway(dfs.DetailOf(err))
 	}
 	return nil
 }
 
-var errNoResponse error = dfs.Errorf(dfs.Unavailable, "reach the under store", "",
-	"it does not respond: see 'forebay admin doctor'")
+func errAway(detail string) error {
+	return &dfs.Error{Kind: dfs.Unavailable, Op: "reach the under store", Detail: detail, RetryAfter: OutagePause}
+}
+
+var errNoResponse = errAway("it does not respond: see 'forebay admin doctor'")
 
 func (b *breaker) endProbe(err error) {
 	b.mu.Lock()

@@ -17,10 +17,11 @@ type RemovalError struct {
 	Hashed bool
 }
 
-// remains reports whether now is certainly the file whose removal began at the given time.
-func (e *RemovalError) remains(now Entry, began time.Time) bool {
-	return now.Fingerprint == e.Entry.Fingerprint &&
-		(!e.Hashed || (now.ModTime.Equal(e.Entry.ModTime) && !now.MayPostdate(began)))
+// remains reports whether now is the file whose removal began at the given time. An object with the
+// same content and the same time to the second may be a new one, unless the store was down since.
+func (e *RemovalError) remains(now Entry, began time.Time, wasDown bool) bool {
+	unchanged := now.ModTime.Equal(e.Entry.ModTime) && (wasDown || !now.MayPostdate(began))
+	return now.Fingerprint == e.Entry.Fingerprint && (!e.Hashed || unchanged)
 }
 
 func (e *RemovalError) Error() string {

@@ -214,16 +214,17 @@ func (r *retry) Create(ctx context.Context, path string, o CreateOptions) (Write
 // one if the store's error wraps a RemovalError.
 func (r *retry) Remove(ctx context.Context, path string) error {
 	began := r.h.Now()
-	first := true
+	first, wasDown := true, false
 	var tried *RemovalError
 	attempts, err := r.change(ctx, func() error {
 		if !first {
 			e, err := r.Store.Stat(ctx, path)
 			if err != nil {
+				wasDown = true
 				return err
 			}
 
-			if !e.Dir && (e.ModTime.After(began) || (tried != nil && !tried.remains(e, began))) {
+			if !e.Dir && (e.ModTime.After(began) || (tried != nil && !tried.remains(e, began, wasDown))) {
 				return ErrUnconfirmed("remove", path)
 			}
 		}

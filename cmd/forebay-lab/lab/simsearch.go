@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/debug"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -55,7 +56,8 @@ fails.`,
 		"scenario `file`, or the name of a built-in scenario; its rate, duration and faults are replaced")
 	setFlag(cmd, &s.overrides.set)
 	f.IntSliceVar(&s.Loads, "loads", metastability.DefaultLoads, "offered loads, in `percent` of the capacity")
-	f.StringSliceVar(&s.Triggers, "triggers", metastability.DefaultTriggers, "faults to try, as `KIND:DURATION`")
+	f.StringSliceVar(&s.Triggers, "triggers", slices.Concat(metastability.DefaultTriggers, metastability.LongOutages),
+		"faults to try, as `KIND:DURATION`")
 	f.Lookup("triggers").DefValue = "outages, failovers, stalls and mass restarts"
 	f.DurationVar(&s.Within, "within", metastability.DefaultWithin, "time that the cluster has to recover")
 	f.IntVar(&s.Seeds, "seeds", 1, "number of seeds for each trigger and load")

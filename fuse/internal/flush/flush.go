@@ -20,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 const (
@@ -109,7 +110,7 @@ func (fl *Flusher) Flush(ctx context.Context, file File) (*Published, error) {
 	if streamed != nil {
 		var published *Published
 		published, err = f.finish(ctx, streamed)
-		if err == nil || f.refused {
+		if err == nil || f.refused || (gaveUpWaiting(err) && !streamed.copied) {
 			return published, err
 		}
 	}
@@ -190,6 +191,9 @@ func (f *flush) retry(ctx context.Context, opened *upload) (*Published, error) {
 		_, _ = f.Client.Stat(ctx, string(u.path), client.WithSyncInterval(0))
 	}
 }
+
+// gaveUpWaiting reports whether an upload has waited for its store for as long as the mount does.
+func gaveUpWaiting(err error) bool { return dfs.IsKind(err, dfs.UnderStore) && ufs.IsOutage(err) }
 
 // replacesBase reports whether the flush can be repeated over its own result without appending
 // anything twice.

@@ -106,7 +106,7 @@ func (l *Lock) FS() vfs.FS {
 // lost or nothing is at path. It suits a file that is often synced: after a Stat, Linux gives the
 // next write a new timestamp, which made the journal's commits a quarter slower.
 func CheckExists(files vfs.FS, path string) error {
-	if reserved, ok := files.(reserveFS); ok {
+	if reserved, ok := files.(*reserveFS); ok {
 		files = reserved.FS
 	}
 

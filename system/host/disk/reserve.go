@@ -110,7 +110,7 @@ func (r *Reserve) FS(files vfs.FS, match func(name string) bool) vfs.FS {
 	if r == nil {
 		return files
 	}
-	return reserveFS{files, r, match}
+	return &reserveFS{files, r, match} // Pebble compares file systems.
 }
 
 type reserveFS struct {
@@ -120,19 +120,19 @@ type reserveFS struct {
 }
 
 // Create implements vfs.FS.
-func (f reserveFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+func (f *reserveFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	return f.open(name, func() (vfs.File, error) { return f.FS.Create(name, category) })
 }
 
 // OpenReadWrite implements vfs.FS.
-func (f reserveFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
+func (f *reserveFS) OpenReadWrite(name string, c vfs.DiskWriteCategory, opts ...vfs.OpenOption) (vfs.File, error) {
 	return f.open(name, func() (vfs.File, error) { return f.FS.OpenReadWrite(name, c, opts...) })
 }
 
 // Unwrap implements vfs.FS.
-func (f reserveFS) Unwrap() vfs.FS { return f.FS }
+func (f *reserveFS) Unwrap() vfs.FS { return f.FS }
 
-func (f reserveFS) open(name string, open func() (vfs.File, error)) (file vfs.File, err error) {
+func (f *reserveFS) open(name string, open func() (vfs.File, error)) (file vfs.File, err error) {
 	if !f.match(name) {
 		return open()
 	}

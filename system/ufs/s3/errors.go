@@ -37,6 +37,7 @@ var codes = map[string]struct {
 	},
 	"SignatureDoesNotMatch":       {dfs.PermissionDenied, "correct secret_key, or AWS_SECRET_ACCESS_KEY"},
 	"ExpiredToken":                {dfs.PermissionDenied, "renew session_token"},
+	"400 Bad Request":             {dfs.PermissionDenied, "if session_token has expired, renew it"}, // for a HEAD
 	"InvalidToken":                {dfs.PermissionDenied, "correct session_token"},
 	"RequestTimeTooSkewed":        {dfs.PermissionDenied, "correct this machine's clock"},
 	"InvalidObjectState":          {dfs.UnsupportedFeature, "the object is archived: restore it first"},

@@ -38,10 +38,11 @@ func (e *Evaluator) Remove(
 			return err
 		}
 
-		if op.CacheOnly {
-			err = t.unload(&r, p)
-		} else {
+		switch {
+		case !op.CacheOnly:
 			err = t.noteEmptied(n, p)
+		case !isUnwritten(n) || !n.Unpublished: // Otherwise the listing stays complete without it.
+			err = t.unload(&r, p)
 		}
 		if err != nil {
 			return err

@@ -152,7 +152,8 @@ func completeLocked(
 
 	write := commit.Write{
 		Prepared: op.Prepared, File: namespace.VersionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent,
-		Contended: plan.Conditional || plan.Exclusive,
+		// A FUSE mount's conditions only detect other content, so the same bytes are good enough.
+		Contended: (plan.Conditional || plan.Exclusive) && op.WrittenTime == 0,
 	}
 	if refusal != nil {
 		c.Commits.Discard(write)
