@@ -306,8 +306,8 @@ func (d *diskIO) diskError(tierIndex int, err error, op, path string) error {
 				"tier", t.Name(), "directory", t.Dir(), "error", converted)
 		}
 	case dfs.NoSpace:
-		if disk.IsFull(err) {
-			d.tiers[tierIndex].MarkFull()
+		// The evictor's own writes fail too, and must not keep it awake.
+		if disk.IsFull(err) && d.tiers[tierIndex].MarkFull() {
 			d.wakeEvictor.TrySend(struct{}{})
 		}
 	case dfs.Unavailable:

@@ -85,11 +85,15 @@ func (t *Tier) FollowDisk() (again bool) {
 }
 
 // MarkFull records that a write has found the disk full. It lowers the capacity to the bytes in
-// use, because the reported free space ignores quotas and a lack of inodes.
-func (t *Tier) MarkFull() {
+// use, because the reported free space ignores quotas and a lack of inodes. It reports whether
+// the capacity has fallen.
+func (t *Tier) MarkFull() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.setCeiling(t.used)
+
+	before := t.Capacity()
+	t.setCeiling(min(t.used, before))
+	return t.Capacity() < before
 }
 
 // Yield lowers the capacity, even below the floor, so that eviction will leave the given bytes free
