@@ -153,7 +153,10 @@ func testMountOutlivesStore(c *outageCluster, fail func(over <-chan struct{}) *s
 	c.store.Fail(func(*http.Request) *s3fake.Failure { return fail(over) })
 
 	calls := map[string]func() error{
-		"small write": func() error { return runProgram("cp", at("cached"), at("small/new")) },
+		"small write": func() error {
+			time.Sleep(2 * time.Second) // By then, the large files have filled the staging space.
+			return runProgram("cp", at("cached"), at("small/new"))
+		},
 		"large write": func() error { return runProgram("cp", source, at("large/new")) },
 		"begun write": func() error { return begun.finish(large[40<<20:]) },
 		"rename":      func() error { return os.Rename(at("rename/f"), at("rename/g")) },

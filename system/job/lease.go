@@ -454,6 +454,7 @@ func (s *Scheduler) advance(now time.Time, e *entry) {
 				"'forebay fs free', keep these files with 'forebay fs pin', or add workers",
 				counts.Failed, counts.Found)
 		}
+
 		if k.Name == Consistency {
 			reason = fmt.Sprintf("%d paths differ from the under stores, or could not be compared", counts.Failed)
 		}

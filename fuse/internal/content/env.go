@@ -62,6 +62,7 @@ type Env struct {
 	resender         flush.Resender
 	pagesEvicted     atomic.Bool // the last small file that was reopened was not in the page cache
 	loggedLockLosses atomic.Int64
+	largeUploads     atomic.Int64 // the files that are waiting for an upload which may free much space
 
 	mu     sync.Mutex            // acquired after any File's, and before the inode table's
 	files  map[*inode.Node]*File // see lifetime.go

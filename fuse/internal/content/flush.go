@@ -45,6 +45,7 @@ func (f *File) flush() error {
 		return nil
 	}
 
+	defer f.countIfLarge()()
 	published, err := f.open.draft.flusher.Flush(context.Background(), flushedFile{f})
 	if d := f.open.draft; d != nil {
 		d.postponed = flush.MaySucceedLater(err)

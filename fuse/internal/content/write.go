@@ -2,11 +2,11 @@ package content
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"math"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -270,11 +270,41 @@ func (f *File) spillingIfFull(write func() error) (err error) {
 	if !dfs.IsKind(err, dfs.NoSpace) || f.open.draft == nil {
 		return err
 	}
-	if spilled, failure := f.spill(); !spilled {
-		return cmp.Or(failure, err)
+
+	spilled, failure := f.spill()
+	if failure != nil {
+		return failure
+	} else if spilled {
+		err = write()
 	}
-	return write()
+
+	// Other files may hold the space only until their uploads end, which an outage delays.
+	for again := true; again && staging.IsFull(err); {
+		again = f.env.largeUploads.Load() > 0
+		if again {
+			_ = f.env.Host.Sleep(context.Background(), spacePollInterval)
+		}
+		err = write()
+	}
+	return err
 }
+
+// spacePollInterval is how often a write that waits for staging space tries again.
+const spacePollInterval = 50 * time.Millisecond
+
+// countIfLarge counts the dirty file in Env.largeUploads, if it is large, until done is called.
+// changing is held.
+func (f *File) countIfLarge() (done func()) {
+	if f.open.draft.copy.StoredBytes() < largeUploadBytes {
+		return func() {}
+	}
+
+	f.env.largeUploads.Add(1)
+	return func() { f.env.largeUploads.Add(-1) }
+}
+
+// largeUploadBytes is the staging space from which an upload is worth waiting for.
+const largeUploadBytes = 1 << 20
 
 // spill frees the file's staging space, so that a file can be larger than that space. It reports
 // whether it did. Unless it can drop what is being uploaded, it flushes the file, and replaces the
@@ -314,6 +344,7 @@ func (f *File) dropUploaded() (bool, error) {
 		return false, nil
 	}
 
+	defer f.countIfLarge()()
 	end, err := d.flusher.Drain(context.Background(), f.pending())
 	if end <= d.copy.Dropped() || err != nil {
 		return false, err

@@ -142,6 +142,12 @@ func (d *Dir) Reserve(delta int64) error {
 	}
 }
 
+// IsFull reports whether err says that the staging space or its disk is full, rather than a store.
+func IsFull(err error) bool {
+	e, ok := errors.AsType[*dfs.Error](err)
+	return ok && e.Kind == dfs.NoSpace && e.Op == "stage"
+}
+
 // Adjust is like Reserve, but ignores the limit.
 func (d *Dir) Adjust(delta int64) { d.used.Add(delta) }
 

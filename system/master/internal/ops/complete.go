@@ -155,6 +155,7 @@ func completeLocked(
 		// A FUSE mount's conditions only detect other content, so the same bytes are good enough.
 		Contended: (plan.Conditional || plan.Exclusive) && op.WrittenTime == 0,
 	}
+
 	if refusal != nil {
 		c.Commits.Discard(write)
 		if r.HasIntent {
