@@ -2,6 +2,7 @@ package blockio
 
 import (
 	"context"
+	"errors"
 	"hash/crc32"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Limits on the data that is buffered for replay after a worker fails. An upload that exceeds them
@@ -354,6 +356,8 @@ func (u *upload) failed(failure error) error {
 		if !u.replayable {
 			return session.GaveUp(context.DeadlineExceeded, failure)
 		}
+	case dfs.UnderStore:
+		return u.explainOutage(failure)
 	default: // Every worker would fail in the same way.
 		return failure
 	}
@@ -365,6 +369,24 @@ func (u *upload) failed(failure error) error {
 
 	u.c.Counters.Failovers.Add(1)
 	return nil
+}
+
+// explainOutage returns the leader's error for the file's under store, if failure only says that
+// the store is away. The worker does not tell a client why.
+func (u *upload) explainOutage(failure error) error {
+	if !errors.Is(failure, errStoreAway) {
+		return failure
+	}
+
+	ctx, cancel := u.c.Host.WithTimeout(u.ctx, ufs.OutagePause)
+	defer cancel()
+
+	get := &pb.GetStatus{Path: string(u.path), SyncOverride: true}
+	op := &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}
+	if _, _, err := u.c.Execute(ctx, u.c.OwnCaller, op, session.Unary); dfs.IsKind(err, dfs.UnderStore) {
+		return err
+	}
+	return failure
 }
 
 // replay opens a stream to w and sends the header, the buffered chunks and, if finished, the last
