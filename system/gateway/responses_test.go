@@ -41,6 +41,52 @@ func TestS3Responses(t *testing.T) {
 	f.checkParts()
 	f.checkDeletes()
 	f.checkBuckets()
+	f.checkHeaders()
+}
+
+// checkHeaders checks that no header is sent twice, and that Content-Type describes the content.
+func (f *fixture) checkHeaders() {
+	const xml, png = "application/xml", "image/png"
+	for _, test := range []struct {
+		line        string
+		headers     []string
+		status      int
+		contentType string
+	}{
+		{"PUT /data/image", []string{"Content-Type", png, "X-Amz-Meta-A", "b", "Cache-Control", "private"}, 200, ""},
+		{"GET /data/image", nil, 200, png},
+		{"HEAD /data/image", nil, 200, png},
+		{"GET /data/image?response-content-type=a/b&response-cache-control=public", nil, 200, "a/b"},
+		{"GET /data/image", []string{"If-None-Match", "*"}, 304, ""},
+		{"HEAD /data/image", []string{"If-None-Match", "*"}, 304, ""},
+		{"GET /data/image", []string{"If-Match", `"other"`}, 412, xml},
+		{"GET /data/image", []string{"Range", "bytes=1-2"}, 416, xml},
+		{"GET /data/image?attributes", []string{"X-Amz-Object-Attributes", "ETag"}, 200, xml},
+		{"GET /data/image?tagging", nil, 200, xml},
+		{"GET /data/image?torrent", nil, 501, xml},
+		{"PUT /data/image2", []string{"X-Amz-Copy-Source", "data/image"}, 200, xml},
+		{"POST /data/image?uploads", nil, 200, xml},
+		{"DELETE /data/image", nil, 204, ""},
+		{"GET /data/image", nil, 404, xml},
+		{"HEAD /data/image", nil, 404, xml},
+		{"GET /", nil, 200, xml},
+		{"GET /data?list-type=2", nil, 200, xml},
+		{"GET /data?location", nil, 200, xml},
+		{"GET /data?versioning", nil, 200, xml},
+		{"HEAD /data", nil, 200, ""},
+		{"PATCH /data/image", nil, 405, xml},
+	} {
+		r := f.expect(f.signed(test.line, test.headers...), test.status)
+		if got := r.Header.Get("Content-Type"); got != test.contentType || r.Header.Get("X-Amz-Request-Id") == "" {
+			f.Errorf("%s: want the type %q and a request ID, got %v", test.line, test.contentType, r.Header)
+		}
+
+		for name, values := range r.Header {
+			if len(values) > 1 {
+				f.Errorf("%s: %s is sent as %q", test.line, name, values)
+			}
+		}
+	}
 }
 
 func (f *fixture) checkDocuments() {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/gofiber/fiber/v3"
 	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 )
@@ -71,6 +72,30 @@ func correctResponse(c fiber.Ctx) error {
 	}
 	response.SetBodyRaw(bytes.Clone(body)) // SetBodyRaw recycles the previous body.
 	return nil
+}
+
+// correctHeaders wraps the server's handler, so that it also sees the responses to errors that
+// versitygw's middleware returns.
+func correctHeaders(next fasthttp.RequestHandler) fasthttp.RequestHandler {
+	return func(ctx *fasthttp.RequestCtx) {
+		next(ctx)
+		header := &ctx.Response.Header
+
+		// versitygw sets the IDs both before and after it turns off the normalization of names.
+		header.DisableNormalizing()
+		if len(header.Peek(utils.HeaderAmzRequestID)) > 0 {
+			header.Del("X-Amz-Request-Id")
+			header.Del("X-Amz-Id-2")
+		}
+
+		// A response without content has no type. versitygw sends a 304 as an error document, and a
+		// cache would give its copy of the object that document's type.
+		header.SetNoDefaultContentType(true)
+		if header.StatusCode() == fasthttp.StatusNotModified {
+			ctx.Response.ResetBody()
+			header.SetContentType("")
+		}
+	}
 }
 
 // tagging returns the document for tags, sorted by key.

@@ -98,7 +98,7 @@ func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 	}
 	s.app.Server().DisablePreParseMultipartForm = true
 	s.app.Server().Name = "Forebay"
-	s.app.Server().Handler = closeAfterOpenBody(s.app.Server().Handler)
+	s.app.Server().Handler = closeAfterOpenBody(correctHeaders(s.app.Server().Handler))
 	s.app.Server().ErrorHandler = reportTimeouts(s.app.Server().ErrorHandler)
 
 	s.app.Server().ConnState = func(c net.Conn, state fasthttp.ConnState) {
