@@ -214,6 +214,17 @@ func (m *Master) CheckStores(ctx context.Context, _ *proto.CheckStoresRequest) (
 // SetLocalCheck makes CheckStores report the problems of the program that embeds this master.
 func (m *Master) SetLocalCheck(check func() []string) { m.localCheck.Store(&check) }
 
+// CheckAccess revalidates the whole namespace for a program that embeds this master, and has given
+// it other credentials for its stores. Afterwards, what those may not list is gone, and what they
+// may not read is not cached. No client may be using the namespace.
+func (m *Master) CheckAccess(ctx context.Context) error {
+	l := m.leader.Load()
+	if l == nil {
+		return m.notLeader("check access")
+	}
+	return l.executor.Stores.CheckAccess(ctx, dfs.Root)
+}
+
 // unmappableProblems describes the first under-store entries whose names are not valid in a path,
 // and counts the rest.
 func (m *Master) unmappableProblems() (problems []string) {

@@ -23,6 +23,8 @@ type distantBucket struct {
 	h       host.Host
 	latency time.Duration
 	hung    string // requests below this prefix get no answer, unless it is empty
+	// refuses, if not nil, reports whether a HEAD or a LIST of a key is forbidden.
+	refuses func(request, key string) bool
 
 	mu           sync.Mutex
 	objects      []objectstore.Object // sorted by key
@@ -76,6 +78,9 @@ func (b *distantBucket) Head(ctx context.Context, key string) (objectstore.Objec
 	defer b.mu.Unlock()
 
 	b.heads++
+	if b.refuses != nil && b.refuses("HEAD", key) {
+		return objectstore.Object{}, dfs.Errorf(dfs.PermissionDenied, "head", key, "access denied")
+	}
 	if i, found := b.find(key); found {
 		return b.objects[i], nil
 	}
@@ -91,6 +96,10 @@ func (b *distantBucket) List(ctx context.Context, q objectstore.Query) (page obj
 	defer b.mu.Unlock()
 
 	b.lists++
+	if b.refuses != nil && b.refuses("LIST", q.Prefix) {
+		return page, dfs.Errorf(dfs.PermissionDenied, "list", q.Prefix, "access denied")
+	}
+
 	i, _ := b.find(max(q.Prefix, q.StartAfter+"\x00", q.Token))
 	for n := 0; i < len(b.objects) && strings.HasPrefix(b.objects[i].Key, q.Prefix); n++ {
 		o := b.objects[i]

@@ -169,7 +169,7 @@ func (s *Store) changePacked(inode dfs.InodeID, version uint64, change func(*pac
 	s.index.mu.Lock()
 	if len(p.replays) >= maxReplays {
 		s.index.mu.Unlock()
-		_ = s.awaitLoaded() // If a disk hangs, the change misses the files that are not loaded.
+		_ = s.AwaitLoaded() // If a disk hangs, the change misses the files that are not loaded.
 		s.index.mu.Lock()
 	}
 
@@ -181,8 +181,8 @@ func (s *Store) changePacked(inode dfs.InodeID, version uint64, change func(*pac
 	s.disk.flushSegments()
 }
 
-// awaitLoaded waits until all segments are loaded. It fails if the store closes or a disk hangs.
-func (s *Store) awaitLoaded() error {
+// AwaitLoaded waits until all segments are loaded. It fails if the store closes or a disk hangs.
+func (s *Store) AwaitLoaded() error {
 	for !s.loaded.IsSet() {
 		if err := cmp.Or(s.ctx.Err(), s.Stalled()); err != nil {
 			return dfs.Wrap(err, "load segments", "")

@@ -432,7 +432,7 @@ func testServeWhileLoading(t *testing.T) {
 	r.Free(files, 0)
 	r.pin(300, true)
 	close(resume)
-	r.must(r.awaitLoaded())
+	r.must(r.AwaitLoaded())
 
 	if n := r.hits(0, files); n != files-1 || r.NumBlocks() != n || r.UnevictableBytes()[0] == 0 {
 		t.Errorf("%d of %d files are served, and %v bytes pinned", n, r.NumBlocks(), r.UnevictableBytes())
@@ -455,7 +455,7 @@ func testRewriteWhileLoading(t *testing.T) {
 	r.cancel()
 	close(resume)
 
-	r.must(r.restart().awaitLoaded())
+	r.must(r.restart().AwaitLoaded())
 	if r.hits(0, 1) != 1 {
 		t.Error("the write is not cached")
 	}
@@ -576,6 +576,6 @@ func BenchmarkTinyFiles(b *testing.B) {
 	began := time.Now()
 	r.restart()
 	b.ReportMetric(time.Since(began).Seconds(), "s-until-serving")
-	r.must(r.awaitLoaded())
+	r.must(r.AwaitLoaded())
 	b.ReportMetric(time.Since(began).Seconds(), "s-until-loaded")
 }

@@ -231,14 +231,7 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 		return changed
 	}
 
-	if n.Writing {
-		t.unfinished(n)
-		t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
-		after.Writing = false
-	}
-
-	after.LastVersion = t.e.nextVersion(after.LastVersion)
-	after.Version = after.LastVersion
+	t.startStoredVersion(n, &after)
 	after.Length = entry.Size
 	after.ModTime = entry.ModTime
 	after.Fingerprint = entry.Fingerprint
@@ -254,6 +247,50 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
 	t.reindex(n, &after)
 	return true
+}
+
+// HasStoredData reports whether n is a file whose data is in its under store, and may be cached.
+func HasStoredData(n *inodestore.Inode) bool {
+	return n.Type == dfs.TypeFile && n.Persist == dfs.Persisted && n.Length > 0
+}
+
+// RenewVersions gives a new version to each named file of dir that HasStoredData. Nothing is cached
+// under that version, so the next read must ask the under store. lock must cover dir.
+func (e *Evaluator) RenewVersions(ctx context.Context, lock *PathLock, dir dfs.Path, names []string) error {
+	return e.withEntry(ctx, lock, dir, func(t *txn, f found) error {
+		if err := f.mustExist("sync", dir); err != nil {
+			return err
+		}
+
+		for _, name := range names {
+			n, err := e.view.Child(f.inode.ID, name)
+			if err != nil {
+				return err
+			}
+			if n == nil || !HasStoredData(n) {
+				continue
+			}
+
+			after := *n
+			t.startStoredVersion(n, &after)
+			t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
+			t.reindex(n, &after)
+		}
+		return nil
+	})
+}
+
+// startStoredVersion gives after, a copy of the file n, a new version whose data is only in the
+// under store. It ends a write that is open.
+func (t *txn) startStoredVersion(n, after *inodestore.Inode) {
+	if n.Writing {
+		t.unfinished(n)
+		t.deleteRecord(inodestore.TableOpenWrite, idKey(uint64(n.ID)))
+		after.Writing = false
+	}
+
+	after.LastVersion = t.e.nextVersion(after.LastVersion)
+	after.Version = after.LastVersion
 }
 
 // meetStoredDirectory updates after, a copy of the unpersisted directory n, now that the under
