@@ -65,7 +65,7 @@ func TestMountHubRepository(t *testing.T) {
 	m.fails(mount, "check that the token")
 
 	hub.SetHook(answerWith(http.StatusBadGateway))
-	m.with("HF_TOKEN=other").fails(mount, "502")
+	m.with("HF_TOKEN=other").fails(mount, "502", "other credentials")
 	m.fails(mount+" -O commit="+first, "502")
 	m.ok(mount+read, second, "may not be the latest", "new-confignew-weights", "No such file")
 	m.awaitNothingLeft()

@@ -216,9 +216,10 @@ func TestMountStoreForOtherUsers(t *testing.T) {
 	b := newBucket(t, "file", "shared")
 	m := newMachine(t, root).with(b.variables()...)
 	const mount = "forebay mount s3://data mnt --background"
-	m.ok("chmod 755 .; mkdir mnt; " + mount + "; chmod 600 mnt/file; umount mnt")
+	m.ok("chmod 755 .; mkdir mnt; " + mount + "; echo x > mnt/mine; chmod 600 mnt/mine; umount mnt")
 
-	m.ok(mount+" --allow-other; stat -c %A mnt/file", "-rw-r--r--")
+	m.ok(mount + " --allow-other")
+	m.as(otherUser).fails("cat mnt/mine", "Permission denied")
 	m.as(otherUser).ok("cat mnt/file", "shared")
 	for _, line := range []string{
 		"chmod 600 mnt/file", "chown 1234 mnt/file", "chgrp 1234 mnt/file", "mkdir -m 700 mnt/private",
@@ -310,8 +311,8 @@ func TestMountStoresSideBySide(t *testing.T) {
 	m.ok("ls -d .cache/forebay/*/ | wc -l", "4")
 }
 
-// TestMountStoreCredentials checks profiles, public buckets, and that files which were read with
-// one set of credentials are not served with another.
+// TestMountStoreCredentials checks profiles, public buckets, and that only other credentials make a
+// mount that never syncs compare its files with the store.
 func TestMountStoreCredentials(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "prefix/file", "first")
@@ -333,8 +334,8 @@ func TestMountStoreCredentials(t *testing.T) {
 	b.has("prefix/new", "signed\n")
 }
 
-// TestMountStoreKeyChanges checks that what was read after a change of the key is not served to the
-// first key.
+// TestMountStoreKeyChanges checks that what was read after a change of the key is revalidated for
+// the first key.
 func TestMountStoreKeyChanges(t *testing.T) {
 	t.Parallel()
 	server := s3fake.Start(t)
@@ -414,7 +415,7 @@ func TestMountStorePendingWrites(t *testing.T) {
 	m.awaitNothingLeft()
 	b.has("three", "three\n")
 
-	// Other options empty the cache, as other credentials do, but only after the uploads.
+	// Other options empty the cache, but only after the uploads.
 	b.refuseWrites.Store(true)
 	p = m.start(mount, "is mounted")
 	m.ok("echo four > mnt/four")

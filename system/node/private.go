@@ -78,3 +78,10 @@ func (c *Cluster) SetLocalCheck(check func() []string) {
 		m.master.SetLocalCheck(check)
 	}
 }
+
+// CheckAccess calls master.Master.CheckAccess for a private cluster.
+func (c *Cluster) CheckAccess(ctx context.Context) error { return c.masters[0].master.CheckAccess(ctx) }
+
+// AwaitCache waits until the worker of a private cluster has loaded the index of its cache. Until
+// then, reads of cached files can miss.
+func (c *Cluster) AwaitCache() error { return c.workers[0].worker.Store().AwaitLoaded() }

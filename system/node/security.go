@@ -22,6 +22,7 @@ import (
 	"github.com/forebay/forebay/system/security/transport"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
+	"github.com/forebay/forebay/system/ufs/s3"
 )
 
 // Credentials returns the credentials that c configures.
@@ -178,20 +179,30 @@ func allowedStores(cfg *config.Config) drivers.AllowList {
 	} else if len(allowed) == 0 {
 		allowed = drivers.RemoteStores
 	}
+
 	if root := cfg.Master.Root.URI; root != "" {
-		return append(slices.Clone(allowed), root)
+		allowed = append(slices.Clone(allowed), root)
+	}
+	if endpoint := rootOptions(cfg.Master.Root.URI)["endpoint"]; endpoint != "" {
+		allowed = append(allowed, endpoint)
 	}
 	return allowed
 }
 
 // rootOptions returns the options of the root under store. It cannot be given credentials, so
 // configuring it implies the use of the servers' own. It also implies modes, because a private root
-// would close all other mounts too.
+// would close all other mounts too. The endpoint that belongs to the master's credentials becomes
+// an option, so that all servers use it.
 func rootOptions(uri string) map[string]string {
-	if drivers.UsesServerCredentials(uri, nil) {
-		return map[string]string{ufs.OptionServerAuth: "true", ufs.OptionFileMode: "644"}
+	if !drivers.UsesServerCredentials(uri, nil) {
+		return nil
 	}
-	return nil
+
+	options := map[string]string{ufs.OptionServerAuth: "true", ufs.OptionFileMode: "644"}
+	if scheme, _, _ := ufs.SplitURI(uri); scheme == "s3" {
+		_ = s3.AddUserEndpoint(context.Background(), options) // Opening the store reports a bad configuration.
+	}
+	return options
 }
 
 // raftAuthenticator implements raftjournal.Authenticator.

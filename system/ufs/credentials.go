@@ -1,6 +1,7 @@
 package ufs
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"strconv"
@@ -58,6 +59,16 @@ func HasModes(options map[string]string) bool {
 // is mounted with options. It is if they have credentials and no modes.
 func IsPrivate(options map[string]string) bool {
 	return len(Credentials(options)) > 0 && !HasModes(options)
+}
+
+// Identity describes the credentials of a user who opens a store.
+type Identity struct {
+	// Name reveals no secret, and stays the same when temporary credentials are renewed.
+	Name string
+	// Fetch is set if the credentials come from another server or program. It obtains them, and
+	// reports whether there are any. key is their ID if that can change while Name does not, unless
+	// they are temporary.
+	Fetch func(context.Context) (key string, found bool, err error)
 }
 
 // Continuer is implemented by stores whose work in progress can move to other credentials.

@@ -49,9 +49,9 @@ type Drivers struct {
 	// Options holds, by URI, options that are added whenever that store is opened. They belong to
 	// this process, so unlike the options of an under-store mount they never reach the journal.
 	Options map[string]map[string]string
-	// Opened, if not nil, is called whenever a remote store has read its credentials, before they
-	// are used for any file. An error refuses them.
-	Opened func(ctx context.Context, uri string) error
+	// Offline, if not nil, is called before a store is opened. If it returns an error, Open returns
+	// that, and sends no request.
+	Offline func() error
 }
 
 // Open opens the under store at uri with the production drivers.
@@ -62,6 +62,12 @@ func Open(ctx context.Context, h host.Host, uri string, options map[string]strin
 // Open opens the under store at uri. It returns InvalidArgument for an unknown scheme or option,
 // and otherwise the driver's error.
 func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
+	if d.Offline != nil {
+		if err := d.Offline(); err != nil {
+			return nil, err
+		}
+	}
+
 	if added := d.Options[uri]; added != nil {
 		merged := maps.Clone(added)
 		maps.Copy(merged, options)
@@ -70,7 +76,7 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 
 	scheme, rest, isURI := ufs.SplitURI(uri)
 	if remoteDrivers[scheme] != nil {
-		return d.openRemote(ctx, h, uri, options)
+		return openRemote(ctx, h, uri, options)
 	}
 
 	switch scheme {
@@ -114,9 +120,7 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 }
 
 // openRemote opens a remote store. Its options may refer to files and environment variables.
-func (d Drivers) openRemote(
-	ctx context.Context, h host.Host, uri string, options map[string]string,
-) (ufs.Store, error) {
+func openRemote(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
 	scheme, rest, _ := ufs.SplitURI(uri)
 	authority, path, _ := strings.Cut(rest, "/")
 	switch {
@@ -129,15 +133,7 @@ func (d Drivers) openRemote(
 
 	r := &reloadingStore{h: h, options: options, checked: h.Now()}
 	r.open = func(ctx context.Context, resolved map[string]string) (ufs.Store, error) {
-		s, err := remoteDrivers[scheme](ctx, h, authority, strings.Trim(path, "/"), resolved)
-		if err != nil || d.Opened == nil {
-			return s, err
-		}
-		if err := d.Opened(ctx, uri); err != nil {
-			_ = s.Close() // Nothing was written.
-			return nil, err
-		}
-		return s, nil
+		return remoteDrivers[scheme](ctx, h, authority, strings.Trim(path, "/"), resolved)
 	}
 
 	resolved, hasFiles, err := resolve(options)

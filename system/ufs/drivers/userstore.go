@@ -11,10 +11,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/objectstore"
 	"github.com/forebay/forebay/system/ufs/s3"
 )
 
@@ -26,21 +28,25 @@ type UserStore struct {
 	// Location differs between stores that have the same URI, such as buckets at two endpoints. It
 	// does not depend on secrets.
 	Location string
-
-	checked *credentialValues // as of Check; nil before
 }
 
 // Access describes how a UserStore was opened.
 type Access struct {
-	// Principal identifies the credentials without revealing them. Different principals may see
-	// different files at one Location.
+	// Principal names the credentials without revealing them. It is known without a network.
 	Principal string
+	// Stamp changes whenever the credentials may have changed. That includes a change of their
+	// files which was undone, because an open store follows those files.
+	Stamp string
 	// Public means that no credentials were found, and that the store can be read without any.
 	Public bool
 	// POSIX means that the store has owners and modes.
 	POSIX bool
 	// Commit is the commit of a ufs.Immutable store, and empty for other stores.
 	Commit string
+	// StoreID is the ID of a ufs.Identifier, and empty for other stores.
+	StoreID string
+	// NoPrefix means that the URI names a prefix of a bucket, and that no key has that prefix.
+	NoPrefix bool
 }
 
 // userSettings lists the options and variables that decide which store a URI leads to, besides
@@ -147,77 +153,124 @@ func (s *UserStore) SetPublic() {
 
 // Check finds the user's credentials and opens the store once. If there are none and the store is
 // public, Check calls SetPublic. An error names the endpoint and the credentials that were tried.
-// If only the store fails, the result still describes the credentials.
-func (s *UserStore) Check(ctx context.Context, h host.Host) (Access, error) {
-	s.checked = new(s.credentialValues())
-	principal, err := s.principal(ctx)
+// If only the store fails, the result still has its Principal.
+//
+// If timeout is positive, Check returns an outage once the store has been silent for that long. It
+// then also returns the store's outage without waiting for a provider of credentials, which is
+// likely to be unreachable too.
+func (s *UserStore) Check(ctx context.Context, h host.Host, timeout time.Duration) (Access, error) {
+	identity, err := s.identify(ctx)
 	if err != nil {
 		return Access{}, err
 	}
 
-	access := Access{Principal: principal, Public: principal == ""}
+	access := Access{Principal: identity.Name}
+	if timeout > 0 {
+		limited, cancel := h.WithTimeout(ctx, timeout)
+		defer cancel()
+
+		if identity.Fetch == nil {
+			ctx = limited
+		} else if err := s.probeUnsigned(limited, h); IsUnreachable(err) {
+			return access, s.explain(err, access)
+		}
+	}
+
+	access.Stamp = access.Principal + s.credentialFileTimes()
+	if identity.Fetch != nil {
+		key, found, err := identity.Fetch(ctx)
+		if err != nil {
+			return access, err
+		}
+		access.Stamp += key
+		access.Public = !found
+	}
+
 	if access.Public {
 		s.SetPublic()
 	}
 
 	err = s.probe(ctx, h, &access)
-	if err != nil && s.mayLackCredentials(err) {
-		public := &UserStore{URI: s.URI, Options: maps.Clone(s.Options)}
-		public.SetPublic()
-		if public.probe(ctx, h, &Access{}) == nil {
-			s.SetPublic()
-			return Access{Public: true}, nil
-		}
+	if err != nil && s.mayLackCredentials(err) && s.probeUnsigned(ctx, h) == nil {
+		s.SetPublic()
+		access.Public = true
+		err = s.probe(ctx, h, &access)
 	}
-
 	if err != nil {
 		return access, s.explain(err, access)
 	}
+
+	access.Stamp = fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, access.Stamp, access.Public)))
 	return access, nil
 }
 
-func (s *UserStore) credentialValues() credentialValues {
-	scheme, _, _ := ufs.SplitURI(s.URI)
-	options, _, _ := resolve(s.Options) // Opening the store reports the error.
-	return credentialValues{options, readServerFiles(serverCredentialFiles(scheme))}
-}
+// IsUnreachable reports whether an error of Check means that the store is down or silent. A store
+// that refuses access is reachable.
+func IsUnreachable(err error) bool { return ufs.IsOutage(err) || dfs.IsKind(err, dfs.DeadlineExceeded) }
 
-// StillActsAs reports whether the user's credentials are known to be still those of principal,
-// which Check has returned, possibly in another process.
-func (s *UserStore) StillActsAs(ctx context.Context, principal string) bool {
-	anonymous, _ := strconv.ParseBool(s.Options["anonymous"])
-	if anonymous || (s.checked != nil && s.checked.equal(s.credentialValues())) {
-		return true
-	}
-
-	now, err := s.principal(ctx)
-	return err == nil && now == principal
-}
-
-// principal returns Access.Principal, or "" if it is certain that the user has no credentials.
-func (s *UserStore) principal(ctx context.Context) (string, error) {
+// identify describes the user's credentials. It sends no request.
+func (s *UserStore) identify(ctx context.Context) (ufs.Identity, error) {
 	scheme, _, _ := ufs.SplitURI(s.URI)
 	options := s.Options
 	if remoteDrivers[scheme] != nil {
 		var err error
 		options, _, err = resolve(options)
 		if err != nil {
-			return "", err
+			return ufs.Identity{}, err
 		}
 	}
 
 	if anonymous, _ := strconv.ParseBool(options["anonymous"]); anonymous {
-		return "no credentials", nil
+		return ufs.Identity{Name: "no credentials"}, nil
 	}
 	if scheme == "s3" {
-		return s3.Principal(ctx, options)
+		return s3.Identify(ctx, options)
 	}
 
+	var identity ufs.Identity
 	values := settingValues(userSettings[scheme].principal, options)
 	if UsesServerCredentials(s.URI, options) {
 		values = append(values, readServerFiles(serverCredentialFiles(scheme))...)
+		if scheme == "gs" || scheme == "az" { // Their SDKs fetch a token with the first request.
+			identity.Fetch = func(context.Context) (string, bool, error) { return "", true, nil }
+		}
 	}
-	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", values))), nil
+
+	identity.Name = fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q", values)))
+	return identity, nil
+}
+
+// credentialFileTimes returns the modification times of the files from which an open store reloads
+// its credentials.
+func (s *UserStore) credentialFileTimes() (times string) {
+	var paths []string
+	if scheme, _, _ := ufs.SplitURI(s.URI); UsesServerCredentials(s.URI, s.Options) {
+		paths = serverCredentialFiles(scheme)
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Options)) {
+		if strings.HasSuffix(name, ufs.FileSuffix) {
+			paths = append(paths, s.Options[name])
+		}
+	}
+
+	for _, path := range paths {
+		if info, err := os.Stat(path); err == nil {
+			times += fmt.Sprintln(path, info.ModTime().UnixNano())
+		}
+	}
+	return times
+}
+
+// probeUnsigned opens the store without credentials.
+func (s *UserStore) probeUnsigned(ctx context.Context, h host.Host) error {
+	public := &UserStore{URI: s.URI, Options: maps.Clone(s.Options)}
+	public.SetPublic()
+
+	store, err := Open(ctx, h, public.URI, public.Options)
+	if err != nil {
+		return err
+	}
+	return store.Close()
 }
 
 // mayLackCredentials reports whether err may mean that the SDK of Google or Azure has found no
@@ -233,7 +286,8 @@ func (s *UserStore) mayLackCredentials(err error) bool {
 	return len(given) == 0 && strings.Join(readServerFiles(serverCredentialFiles(scheme)), "") == ""
 }
 
-// probe opens the store, which for a bucket costs one listing, and adds what it finds to access.
+// probe opens the store, and adds what it finds to access. That costs one listing for a bucket, and
+// up to three for a prefix.
 func (s *UserStore) probe(ctx context.Context, h host.Host, access *Access) error {
 	store, err := Open(ctx, h, s.URI, s.Options)
 	if err != nil {
@@ -247,13 +301,12 @@ func (s *UserStore) probe(ctx context.Context, h host.Host, access *Access) erro
 	}
 
 	if identifier, ok := ufs.As[ufs.Identifier](store); ok {
-		id, err := identifier.ID(ctx)
-		if err != nil {
-			return err
-		}
-		access.Principal += id
+		access.StoreID, err = identifier.ID(ctx)
+		return err
 	}
-	return nil
+
+	access.NoPrefix, err = objectstore.LacksPrefix(ctx, store)
+	return err
 }
 
 // explain adds to an error of probe what the user did not type, and so may not know.

@@ -33,10 +33,11 @@ func TestUserStoreLocation(t *testing.T) {
 					t.Fatal(err)
 				}
 				locations[i] = s.Location
-				principals[i], err = s.principal(t.Context())
+				identity, err := s.identify(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
+				principals[i] = identity.Name
 			}
 
 			if (locations[0] == locations[1]) != tt.sameStore || (tt.sameStore && principals[0] == principals[1]) {

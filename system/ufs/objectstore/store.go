@@ -128,6 +128,28 @@ func BucketOf(s ufs.Store) (b Bucket, prefix string) {
 	return nil, ""
 }
 
+// LacksPrefix reports whether s is a prefix of a bucket, and no key has that prefix, not even a
+// directory marker.
+func LacksPrefix(ctx context.Context, s ufs.Store) (bool, error) {
+	inner, ok := ufs.As[interface{ self() *Store }](s)
+	if !ok || inner.self().prefix == "" {
+		return false, nil
+	}
+
+	store := inner.self()
+	keys, err := store.firstKeys(ctx, store.prefix, 1)
+	if err != nil || len(keys) > 0 {
+		return false, err
+	}
+
+	// Some servers show an empty directory only in the listing of its parent, which a policy may
+	// refuse.
+	name := strings.TrimSuffix(store.prefix, "/")
+	parent, _ := store.page(ctx, Query{Prefix: name, Delimited: true, Limit: pageKeys})
+	marked := slices.ContainsFunc(parent.Objects, func(o Object) bool { return o.Key == name && o.Dir })
+	return !marked && !slices.Contains(parent.Prefixes, store.prefix), nil
+}
+
 func (s *Store) self() *Store { return s }
 
 // convert converts an error of the bucket to a dfs.Error whose path is the URI of key. It returns

@@ -7,22 +7,25 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
+	awscredentials "github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/credentials/ec2rolecreds"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/smithy-go/logging"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // This file reads the settings of the AWS CLI, for a user who mounts a bucket without a cluster.
-// The servers of a cluster never take an endpoint from their environment, because all of them must
-// use the same store.
+// The servers of a cluster do not open a store at an endpoint from their environment, because all
+// of them must use the same store. A master records it in the options of the root mount instead.
 
 const (
 	// metadataTimeout is how long the AWS CLI waits for a machine's role by default.
@@ -54,7 +57,8 @@ func AddUserSettings(ctx context.Context, bucket string, options map[string]stri
 	}
 
 	if bundle := caBundle(cfg); bundle != "" && options["ca"]+options["ca_file"]+options["ca_env"] == "" {
-		options["ca"] = bundle
+		pem, _ := os.ReadFile(bundle) // The SDK has already refused a file that cannot be read.
+		options["ca"] = string(pem)
 	}
 
 	if options["region"] == "" && options["endpoint"] == "" {
@@ -64,9 +68,29 @@ func AddUserSettings(ctx context.Context, bucket string, options map[string]stri
 	return nil
 }
 
-// caBundle returns the certificates that AWS_CA_BUNDLE or the setting ca_bundle names, or "".
-func caBundle(cfg aws.Config) string {
-	var path string
+// AddUserEndpoint sets the options endpoint, region and ca_file as the AWS CLI would, if that has
+// an endpoint. It sends no request.
+func AddUserEndpoint(ctx context.Context, options map[string]string) error {
+	cfg, err := loadUserConfig(ctx, options)
+	if err != nil {
+		return err
+	}
+
+	endpoint := awss3.NewFromConfig(cfg).Options().BaseEndpoint
+	if endpoint == nil {
+		return nil
+	}
+
+	options["endpoint"] = *endpoint
+	options["region"] = cfg.Region
+	if bundle := caBundle(cfg); bundle != "" {
+		options["ca_file"], err = filepath.Abs(bundle)
+	}
+	return err
+}
+
+// caBundle returns the path that AWS_CA_BUNDLE or the setting ca_bundle names, or "".
+func caBundle(cfg aws.Config) (path string) {
 	for _, source := range cfg.ConfigSources {
 		switch source := source.(type) {
 		case awsconfig.EnvConfig:
@@ -75,9 +99,7 @@ func caBundle(cfg aws.Config) string {
 			path = cmp.Or(path, source.CustomCABundle)
 		}
 	}
-
-	pem, _ := os.ReadFile(path) // The SDK has already refused a file that cannot be read.
-	return string(pem)
+	return path
 }
 
 // bucketRegion returns the region of a bucket at Amazon, which need not be the user's configured
@@ -110,31 +132,54 @@ func bucketRegion(ctx context.Context, client aws.HTTPClient, bucket, configured
 	return cmp.Or(response.Header.Get("X-Amz-Bucket-Region"), configured)
 }
 
-// Principal describes whose credentials a store with these options would use, without revealing a
-// secret. It returns "" if there are none. The result stays the same when temporary credentials are
-// renewed. The options must not refer to files or variables.
-func Principal(ctx context.Context, options map[string]string) (string, error) {
+// Identify describes the credentials that a store with these options would use. It sends no
+// request. The options must not refer to files or variables.
+func Identify(ctx context.Context, options map[string]string) (ufs.Identity, error) {
 	o, err := parseOptions(options)
 	if err != nil {
-		return "", err
+		return ufs.Identity{}, err
 	}
 
 	switch {
-	case o.roleARN != "":
-		return "the role " + o.roleARN, nil
+	case o.roleARN != "": // The store assumes the role with its first request.
+		found := func(context.Context) (string, bool, error) { return "", true, nil }
+		return ufs.Identity{Name: "the role " + o.roleARN, Fetch: found}, nil
 	case o.accessKey != "":
-		return "the access key " + o.accessKey, nil
+		return ufs.Identity{Name: "the access key " + o.accessKey}, nil
 	}
 
 	cfg, err := loadUserConfig(ctx, options)
 	if err != nil {
-		return "", err
+		return ufs.Identity{}, err
 	}
 
-	// The machine's role is the last resort. Outside EC2, requests for it get no answer.
-	lastResort := aws.IsCredentialsProvider(cfg.Credentials, (*ec2rolecreds.Provider)(nil))
+	profile := cmp.Or(o.profile, os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
+	identity := ufs.Identity{
+		Name:  fmt.Sprintf("the profile %s (%x)", profile, sessionSourceHash(cfg)),
+		Fetch: func(ctx context.Context) (string, bool, error) { return fetchKey(ctx, cfg) },
+	}
+
+	switch role := os.Getenv("AWS_ROLE_ARN"); {
+	case aws.IsCredentialsProvider(cfg.Credentials, awscredentials.StaticCredentialsProvider{}):
+		key, err := cfg.Credentials.Retrieve(ctx)
+		return ufs.Identity{Name: "the access key " + key.AccessKeyID}, err
+	case isMachineRole(cfg):
+		identity.Name = "this machine's role, if any"
+	case role != "" && o.profile == "":
+		identity.Name = "the role " + role
+	}
+	return identity, nil
+}
+
+// isMachineRole reports whether the SDK has found no other source of credentials.
+func isMachineRole(cfg aws.Config) bool {
+	return aws.IsCredentialsProvider(cfg.Credentials, (*ec2rolecreds.Provider)(nil))
+}
+
+// fetchKey implements ufs.Identity.Fetch.
+func fetchKey(ctx context.Context, cfg aws.Config) (key string, found bool, _ error) {
 	timeout := credentialsTimeout
-	if lastResort {
+	if isMachineRole(cfg) { // Outside EC2, requests for it get no answer.
 		seconds, _ := strconv.Atoi(os.Getenv("AWS_METADATA_SERVICE_TIMEOUT"))
 		timeout = max(time.Duration(seconds)*time.Second, metadataTimeout)
 	}
@@ -142,28 +187,17 @@ func Principal(ctx context.Context, options map[string]string) (string, error) {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	found, err := cfg.Credentials.Retrieve(bounded)
+	credentials, err := cfg.Credentials.Retrieve(bounded)
 	switch {
-	case err != nil && lastResort:
-		return "", ctx.Err()
+	case err != nil && isMachineRole(cfg):
+		return "", false, ctx.Err()
 	case err != nil:
-		return "", dfs.Errorf(dfs.PermissionDenied, "obtain AWS credentials", "",
+		return "", false, dfs.Errorf(dfs.PermissionDenied, "obtain AWS credentials", "",
 			"%v: log in again, or check the profile", err)
-	case lastResort:
-		return "this machine's role", nil
+	case credentials.CanExpire:
+		return "", true, nil
 	}
-
-	// At Amazon, the name of a bucket means the same for every session. Another server may have a
-	// namespace for each tenant, so there a session from an unknown source may be another tenant's.
-	renewable := found.CanExpire || (found.SessionToken != "" && o.endpoint == "")
-	if !renewable {
-		return "the access key " + found.AccessKeyID, nil
-	}
-	if role := os.Getenv("AWS_ROLE_ARN"); role != "" && o.profile == "" {
-		return "the role " + role, nil
-	}
-	profile := cmp.Or(o.profile, os.Getenv("AWS_PROFILE"), os.Getenv("AWS_DEFAULT_PROFILE"), "default")
-	return fmt.Sprintf("a session of the profile %s (%x)", profile, sessionSourceHash(cfg)), nil
+	return credentials.AccessKeyID, true, nil
 }
 
 // sessionSourceHash distinguishes profiles of the same name that obtain different sessions.

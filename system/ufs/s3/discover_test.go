@@ -81,11 +81,11 @@ func TestUserSettings(t *testing.T) {
 	}
 }
 
-// TestPrincipal checks which credentials count as the same, and that the search ends although the
+// TestIdentify checks which credentials count as the same, and that the search ends although the
 // instance metadata service never answers.
-func TestPrincipal(t *testing.T) { testenv.Virtual(t, testPrincipal) }
+func TestIdentify(t *testing.T) { testenv.Virtual(t, testIdentify) }
 
-func testPrincipal(t *testing.T) {
+func testIdentify(t *testing.T) {
 	silent := testenv.NewHTTPServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		select {
 		case <-r.Context().Done():
@@ -94,20 +94,23 @@ func testPrincipal(t *testing.T) {
 	}))
 	t.Cleanup(silent.Close)
 
-	const session = "AWS_ACCESS_KEY_ID=K AWS_SECRET_ACCESS_KEY=S AWS_SESSION_TOKEN=T"
-	for _, tt := range []struct{ variables, endpoint, want string }{
-		{"AWS_EC2_METADATA_SERVICE_ENDPOINT=" + silent.URL, "", ""},
-		{"AWS_EC2_METADATA_DISABLED=true", "", ""},
-		{"AWS_PROFILE=lab", "", "the access key LAB"},
-		{"AWS_PROFILE=lab AWS_ACCESS_KEY_ID=K AWS_SECRET_ACCESS_KEY=S", "", "the access key K"},
-		{session, "", "a session of the profile default"},
-		{session, "http://tenants", "the access key K"},
+	for _, tt := range []struct{ variables, want string }{
+		{"AWS_EC2_METADATA_SERVICE_ENDPOINT=" + silent.URL, "this machine's role, if any"},
+		{"AWS_EC2_METADATA_DISABLED=true", "this machine's role, if any"},
+		{"AWS_PROFILE=lab", "the access key LAB"},
+		{"AWS_PROFILE=lab AWS_ACCESS_KEY_ID=K AWS_SECRET_ACCESS_KEY=S", "the access key K"},
+		{"AWS_ACCESS_KEY_ID=K AWS_SECRET_ACCESS_KEY=S AWS_SESSION_TOKEN=T", "the access key K"},
 	} {
 		setUser(t, tt.variables)
-		got, err := Principal(t.Context(), map[string]string{"endpoint": tt.endpoint})
-		got, _, _ = strings.Cut(got, " (")
-		if err != nil || got != tt.want {
-			t.Errorf("%s: got %q, want %q: %v", tt.variables, got, tt.want, err)
+		got, err := Identify(t.Context(), nil)
+		if err != nil || got.Name != tt.want {
+			t.Errorf("%s: got %q, want %q: %v", tt.variables, got.Name, tt.want, err)
+		}
+
+		if got.Fetch != nil {
+			if _, found, err := got.Fetch(t.Context()); found || err != nil {
+				t.Errorf("%s: a role was found, or the search failed: %v", tt.variables, err)
+			}
 		}
 	}
 
@@ -122,15 +125,19 @@ func testPrincipal(t *testing.T) {
 
 		setUser(t, "AWS_PROFILE=job")
 		t.Setenv("AWS_CONFIG_FILE", config)
-		got, err := Principal(t.Context(), nil)
-		if err != nil || principals[got] {
-			t.Errorf("two profiles of one name count as the same: %q, %v", got, err)
+		got, err := Identify(t.Context(), nil)
+		if err != nil || principals[got.Name] {
+			t.Errorf("two profiles of one name count as the same: %q, %v", got.Name, err)
 		}
-		principals[got] = true
+		principals[got.Name] = true
 	}
 
 	setUser(t, "AWS_PROFILE=broken")
-	if _, err := Principal(t.Context(), nil); !dfs.IsKind(err, dfs.PermissionDenied) {
+	broken, err := Identify(t.Context(), nil)
+	if err != nil {
+		t.Fatalf("naming the credentials must not need their provider: %v", err)
+	}
+	if _, _, err := broken.Fetch(t.Context()); !dfs.IsKind(err, dfs.PermissionDenied) {
 		t.Errorf("credentials that fail must not count as none: %v", err)
 	}
 }

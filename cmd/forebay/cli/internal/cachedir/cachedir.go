@@ -37,8 +37,7 @@ const (
 	recordFile = "mount.json"
 	stagingDir = "staging"
 	stateDir   = "state"
-	mixedFile  = "mixed-credentials" // in stateDir
-	removedDir = "removed"           // holds the state while it is being removed
+	removedDir = "removed" // holds the state while it is being removed
 	// workerIDFile identifies a cache without its lock and record. It may have pending files.
 	workerIDFile = stateDir + "/worker/worker.id"
 
@@ -58,12 +57,16 @@ type Record struct {
 	Master        string `json:"master"`     // the address of the master
 	CapacityBytes int64  `json:"capacityBytes"`
 	UsedBytes     int64  `json:"usedBytes"`
-	// AccessID identifies the credentials and options with which the cached files were read.
-	AccessID string `json:"accessId"`
-	Public   bool   `json:"public"` // the store is read without credentials
-	POSIX    bool   `json:"posix"`  // the store has owners and modes
-	// Principals has the drivers.Access.Principal of each store, by its URI.
-	Principals map[string]string `json:"principals"`
+	// Options has the options with which the metadata was loaded. It is empty in a new directory.
+	Options string `json:"options"`
+	// These fields are those of the drivers.Access with which the cache was last validated.
+	Principal string `json:"principal"`
+	Stamp     string `json:"stamp"`
+	StoreID   string `json:"storeId,omitempty"`
+	Public    bool   `json:"public"`
+	POSIX     bool   `json:"posix"`
+	NoPrefix  bool   `json:"noPrefix,omitempty"`
+
 	// Persisted means that the last FUSE mount ended with all of its files in the store.
 	Persisted bool `json:"persisted"`
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
@@ -71,8 +74,10 @@ type Record struct {
 
 	// Commit is the commit that the cached files belong to, if the store is a repository.
 	Commit string `json:"commit,omitempty"`
-	// Outage is the reason why this FUSE mount could not check whether Commit is current, if any.
-	Outage string `json:"outage,omitempty"`
+	// Outage is why the store was unreachable when this FUSE mount started, until it is reachable.
+	// Offline stays set, because such a FUSE mount stays read-only.
+	Outage  string `json:"outage,omitempty"`
+	Offline bool   `json:"offline,omitempty"`
 
 	// Snapshot and Digest describe the dataset snapshot that is mounted, if any.
 	Snapshot dfs.Path `json:"snapshot,omitempty"`
@@ -100,8 +105,9 @@ type Request struct {
 	// Resuming asks for the directory that a crashed process had for this FUSE mount. Claim returns
 	// NotFound if there is none.
 	Resuming bool
-	// NeedsCommit asks for a directory that has a Record.Commit. Claim returns NotFound otherwise.
-	NeedsCommit bool
+	// Principal, if set, asks for a directory that was validated for it. Claim returns NotFound if
+	// there is none.
+	Principal string
 }
 
 // Claim locks a directory for a FUSE mount, and creates it if necessary. Only this user can enter
@@ -111,12 +117,6 @@ type Request struct {
 // that are not in the store yet. If a directory's process is starting or stopping, Claim waits for
 // it, so that a mount right after an unmount gets the same cache.
 func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
-	if r.NeedsCommit && !slices.ContainsFunc(list(r.Root), func(d *Dir) bool {
-		return d.Record.Store == r.Store && d.Record.Commit != ""
-	}) {
-		return nil, errNoCommit(r) // Do not create the root, or wait for another process.
-	}
-
 	if err := MakeRoot(r.Root); err != nil {
 		return nil, err
 	}
@@ -138,9 +138,12 @@ func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
 	}
 }
 
-func errNoCommit(r Request) error {
-	return dfs.Errorf(dfs.NotFound, "find the cache of", r.Store, "no commit is cached")
+// Exists reports whether the store of r has a directory that some credentials have validated.
+func Exists(r Request) bool {
+	return slices.ContainsFunc(list(r.Root), func(d *Dir) bool { return d.isFor(r) && d.Record.Principal != "" })
 }
+
+func (d *Dir) isFor(r Request) bool { return strings.HasPrefix(filepath.Base(d.Path), namePrefix(r)) }
 
 // MakeRoot creates the directory that holds all caches. It refuses one that another user controls.
 func MakeRoot(root string) error {
@@ -175,12 +178,12 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	}
 	defer rootLock.Close()
 
-	prefix := filepath.Join(r.Root, namePrefix(r))
 	var candidates []*Dir
 	for _, d := range list(r.Root) {
-		if strings.HasPrefix(d.Path, prefix) {
+		switch {
+		case d.isFor(r) && (r.Principal == "" || r.Principal == d.Record.Principal):
 			candidates = append(candidates, d)
-		} else if d.isObsolete(now) {
+		case !d.isFor(r) && d.isObsolete(now):
 			d.remove()
 		}
 	}
@@ -194,8 +197,9 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		return nil, dfs.Errorf(dfs.NotFound, "resume", r.MountPoint,
 			"its cache is gone, or the settings now lead to another store: the FUSE mount must be recreated")
 	}
-	if r.NeedsCommit && (d == nil || d.Record.Commit == "") {
-		return nil, errNoCommit(r)
+	if r.Principal != "" && d == nil {
+		return nil, dfs.Errorf(dfs.NotFound, "find the cache of", r.Store,
+			"its cache is in use, or was last used with other credentials")
 	}
 
 	if d == nil {
@@ -430,19 +434,6 @@ func (d *Dir) StateDir() string { return filepath.Join(d.Path, stateDir) }
 
 // HasState reports whether StateDir may exist.
 func (d *Dir) HasState() bool { return d.mayHave(stateDir) }
-
-// MarkMixed durably records that StateDir has files that were read with other credentials than
-// Record.AccessID says. It may be called concurrently.
-func (d *Dir) MarkMixed() error {
-	err := os.WriteFile(filepath.Join(d.StateDir(), mixedFile), nil, 0o600)
-	if err = cmp.Or(err, disk.SyncDir(disk.Real, d.StateDir())); err != nil {
-		return dirError(err, d.Path)
-	}
-	return nil
-}
-
-// IsMixed reports whether MarkMixed may have been called since RemoveState.
-func (d *Dir) IsMixed() bool { return d.mayHave(filepath.Join(stateDir, mixedFile)) }
 
 // RemoveState removes StateDir. If it is interrupted, StateDir is either whole or gone.
 func (d *Dir) RemoveState() error {

@@ -181,6 +181,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 		if cfg.Resuming && dfs.IsKind(err, dfs.NotFound) {
 			d.options.Supervisor.DropDevice() // No later daemon could resume either.
 		}
+		d.options.Supervisor.ReportStartFailure() // Even an outage ends the command once --wait has passed.
 		return err
 	}
 
@@ -193,7 +194,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 
 	o := &d.options
 	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
-	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Commit != ""
+	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Offline || store.Dir.Record.Commit != ""
 	if store.Dir.Record.Commit != "" {
 		o.Profile = cmp.Or(o.Profile, fuse.Dataset)
 	}
@@ -281,7 +282,12 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	_ = con.Buffered.Flush() // The next flush reports the error.
 
 	if r.Outage != "" {
-		fmt.Fprintf(con.Err, "forebay: serving the cached commit, which may not be the latest: %s\n", r.Outage)
+		fmt.Fprintf(con.Err, "forebay: %s is unreachable, so it is mounted offline and read-only, with what is "+
+			"cached, which may not be the latest: %s\n", r.Store, r.Outage)
+	}
+	if r.NoPrefix && r.Snapshot == "" {
+		fmt.Fprintf(con.Err, "forebay: the bucket has nothing below %s, so the mount is empty: check the prefix, "+
+			"unless it is meant to be new\n", r.Store)
 	}
 	if r.Stuck != "" {
 		fmt.Fprintf(con.Err, "forebay: %s\n", r.Stuck)

@@ -41,7 +41,7 @@ func findSnapshot(ctx context.Context, h host.Host, cfg Config, data *drivers.Us
 	}
 
 	if s.separate {
-		s.access, err = check(ctx, h, cfg, s.repository)
+		s.access, err = check(ctx, h, cfg, s.repository, false)
 		if err != nil {
 			return nil, err
 		}

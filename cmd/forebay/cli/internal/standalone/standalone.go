@@ -8,7 +8,6 @@
 package standalone
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +15,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cachedir"
@@ -31,6 +31,9 @@ import (
 const (
 	// checkTimeout limits the first contact with the store, including the search for credentials.
 	checkTimeout = 30 * time.Second
+	// offlineTimeout is how long a store may be silent before its cache is served without it. It
+	// leaves time for the resolver to try a second name server.
+	offlineTimeout = 7 * time.Second
 	// usageInterval is how often the cache's usage is recorded. Other FUSE mounts and the next run
 	// use it to choose their capacity.
 	usageInterval = 10 * time.Second
@@ -77,14 +80,16 @@ type Store struct {
 	snapshot *storedSnapshot // nil for the live files
 	cluster  *node.Cluster
 	client   *client.Client
+	// offline is the error of every request to the store, or nil if requests are sent.
+	offline atomic.Pointer[error]
 	// stopRecording stops the task that startRecordingUsage has started, and waits for it. It is
 	// nil until then.
 	stopRecording func()
 }
 
 // Start checks that the store can be listed, and starts its servers. If the check fails, Start
-// creates nothing, but it serves the cached commit of a repository that is unreachable. The
-// caller must call Close.
+// creates nothing, but it serves the cache of a store that is unreachable. The caller must call
+// Close.
 func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	mountOptions, driverOptions := splitOptions(cfg.Options)
 	found, err := drivers.FindUserStore(ctx, cfg.URI, driverOptions)
@@ -92,40 +97,48 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 		return nil, err
 	}
 
+	request := cachedir.Request{
+		Root: cfg.CacheRoot, Store: found.URI, Location: found.Location, MountPoint: cfg.MountPoint,
+		Resuming: cfg.Resuming,
+	}
+
 	var access drivers.Access
 	var outage error
 	if !cfg.Resuming {
-		access, err = check(ctx, h, cfg, found)
-		if mayStartOffline(cfg, err) {
+		cached := cachedir.Exists(request)
+		access, err = check(ctx, h, cfg, found, cached)
+		if cached && drivers.IsUnreachable(err) && access.Principal != "" {
 			outage = err
+			request.Principal = access.Principal
 		} else if err != nil {
 			return nil, err
 		}
 	}
 
 	var stored *storedSnapshot
-	location := found.Location
 	if cfg.Snapshot != "" {
 		stored, err = findSnapshot(ctx, h, cfg, found)
 		if err != nil {
 			return nil, err
 		}
-		location += "\n" + stored.repository.URI + "\n" + stored.repository.Location
+		request.Location += "\n" + stored.repository.URI + "\n" + stored.repository.Location
 	}
 
-	dir, err := cachedir.Claim(ctx, h, cachedir.Request{
-		Root: cfg.CacheRoot, Store: found.URI, Location: location, MountPoint: cfg.MountPoint,
-		Resuming: cfg.Resuming, NeedsCommit: outage != nil,
-	})
-	if err != nil {
-		return nil, cmp.Or(outage, err)
+	dir, err := cachedir.Claim(ctx, h, request)
+	if err != nil && outage != nil {
+		return nil, errNotOffline(outage, dfs.DetailOf(err))
+	} else if err != nil {
+		return nil, err
 	}
 
 	s := &Store{Dir: dir, h: h, cfg: cfg, store: found, snapshot: stored}
-	if cfg.Resuming {
+	switch {
+	case cfg.Resuming:
 		err = s.resume(ctx)
-	} else {
-		err = s.start(ctx, access, mountOptions, outage)
+	case outage != nil:
+		err = s.startOffline(ctx, mountOptions, outage)
+	default:
+		err = s.start(ctx, access, mountOptions)
 	}
 
 	if err == nil {
@@ -145,6 +158,9 @@ func (s *Store) resume(ctx context.Context) error {
 	}
 	if s.Dir.Record.PublicRepository {
 		s.snapshot.repository.SetPublic()
+	}
+	if s.Dir.Record.Outage != "" {
+		s.setOffline()
 	}
 	if err := s.startServers(ctx); err != nil {
 		return err
@@ -173,8 +189,10 @@ func splitOptions(options map[string]string) (mount, driver map[string]string) {
 }
 
 // check refuses paths with which the servers would access their own FUSE mount, and tries the
-// store.
-func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStore) (drivers.Access, error) {
+// store. If the store is cached, check gives up on it sooner.
+func check(
+	ctx context.Context, h host.Host, cfg Config, store *drivers.UserStore, cached bool,
+) (drivers.Access, error) {
 	point := dfs.Path(cfg.MountPoint)
 	if dir := dfs.Path(store.URI); filepath.IsAbs(store.URI) && (dir.Contains(point) || point.Contains(dir)) {
 		return drivers.Access{}, dfs.Errorf(dfs.InvalidArgument, "mount", store.URI,
@@ -188,35 +206,28 @@ func check(ctx context.Context, h host.Host, cfg Config, store *drivers.UserStor
 	ctx, cancel := h.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 
-	access, err := store.Check(ctx, h)
+	var timeout time.Duration
+	if cached {
+		timeout = offlineTimeout
+	}
+
+	access, err := store.Check(ctx, h, timeout)
 	if access.Commit != "" {
 		store.Options[ufs.OptionCommit] = access.Commit // The branch may move before the master starts.
+	}
+
+	// The live files of a dataset snapshot may all be gone.
+	if access.NoPrefix && (cfg.ReadOnly || access.Public) && cfg.Snapshot == "" {
+		return access, dfs.Errorf(dfs.NotFound, "mount", store.URI,
+			"the bucket has nothing below this prefix, and the mount would be read-only: correct the URI")
 	}
 	return access, err
 }
 
-// start starts the servers for a new FUSE mount, with the store at the root of their namespace. It
-// keeps the cached files only if they were read with the same access ID, because other credentials
-// may see other files, or may not read them. outage is the error of the store's check, if any.
+// start starts the servers for a new FUSE mount, with the store at the root of their namespace.
 // After an error, the caller must call Close.
-func (s *Store) start(ctx context.Context, access drivers.Access, options map[string]string, outage error) error {
+func (s *Store) start(ctx context.Context, access drivers.Access, options map[string]string) error {
 	record := &s.Dir.Record
-	record.Outage = ""
-	if s.Dir.IsMixed() {
-		record.AccessID = ""
-	}
-
-	if outage != nil {
-		cached, ok := s.cachedAccess(access, options)
-		if !ok {
-			return outage
-		}
-
-		access = cached
-		s.store.Options[ufs.OptionCommit] = access.Commit
-		record.Outage = dfs.DetailOf(outage)
-	}
-
 	m := admin.Mount{
 		Path: dfs.Root, URI: s.store.URI, Options: options, SyncInterval: s.cfg.SyncInterval,
 		ReadOnly: s.cfg.ReadOnly || access.Public || access.Commit != "",
@@ -225,31 +236,71 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		return err
 	}
 
-	id := accessID(access, m.Options, s.cfg.AllowOther)
+	loadedWith := describeOptions(options)
 	if s.snapshot != nil {
-		id += access.Commit // A dataset snapshot keeps its store mounted.
-	}
-
-	record.Principals = map[string]string{s.store.URI: access.Principal}
-	if s.snapshot != nil && s.snapshot.separate {
-		id += "; " + accessID(s.snapshot.access, nil, false)
-		record.Principals[s.snapshot.repository.URI] = s.snapshot.access.Principal
+		loadedWith += access.Commit // A dataset snapshot keeps its store mounted.
 		record.PublicRepository = s.snapshot.access.Public
 	}
 
-	if id != record.AccessID {
+	if loadedWith != record.Options || access.StoreID != record.StoreID {
 		if err := s.discard(ctx); err != nil {
 			return err
 		}
-		record.AccessID = id
+		record.Options = loadedWith
+		record.StoreID = access.StoreID
 	}
 
-	nonePending := record.Persisted
+	// The hub grants access to a repository as a whole, so the store's check has covered a commit.
+	validated := access.Stamp == record.Stamp || access.Commit != "" || !s.Dir.HasState()
 
-	// Save these before anything is cached or written.
+	// If this start fails, the next one must validate the cache.
+	record.Stamp = ""
+	if access.Principal != record.Principal {
+		record.Principal = ""
+	}
+
 	record.Public = access.Public
 	record.POSIX = access.POSIX
+	record.NoPrefix = access.NoPrefix
 	record.Commit = access.Commit
+	record.Outage = ""
+	record.Offline = false
+
+	err := s.startRun(ctx)
+	switch {
+	case err != nil:
+	case s.snapshot != nil:
+		err = s.attachSnapshot(ctx, m)
+	default:
+		err = s.attach(ctx, m, access.POSIX)
+	}
+
+	if err == nil && !validated {
+		err = s.validate(ctx)
+	}
+	if err != nil {
+		return err
+	}
+
+	record.Principal = access.Principal
+	record.Stamp = access.Stamp
+	return s.prepareForOutage(ctx)
+}
+
+// validate removes from the cache what the current credentials may not see.
+func (s *Store) validate(ctx context.Context) error {
+	if err := s.cluster.CheckAccess(ctx); err != nil {
+		return dfs.Errorf(dfs.KindOf(ufs.FinalError(err)), "revalidate the cache of", s.store.URI,
+			"%v: mount again, or give another --cache-dir", err)
+	}
+	return nil
+}
+
+// startRun saves the record of a new FUSE mount before anything is cached or written, and starts
+// the servers.
+func (s *Store) startRun(ctx context.Context) error {
+	record := &s.Dir.Record
+	nonePending := record.Persisted
 	record.Persisted = false
 	record.Stuck = ""
 	if err := s.Dir.Save(); err != nil {
@@ -264,14 +315,7 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		record.Persisted = nonePending // Nothing was written.
 		return errors.Join(err, s.Dir.Save())
 	}
-
-	if s.snapshot != nil {
-		return s.attachSnapshot(ctx, m)
-	}
-	if err := s.attach(ctx, m, access.POSIX); err != nil {
-		return err
-	}
-	return s.prepareForOutage(ctx)
+	return nil
 }
 
 // startEmpty starts the servers without the damaged state of earlier runs.
@@ -291,7 +335,7 @@ func (s *Store) discard(ctx context.Context) error {
 			return err
 		}
 		if err := s.Persist(ctx, func(int) {}); err != nil {
-			return fmt.Errorf("%w; if this repeats, mount with the earlier credentials and options", err)
+			return fmt.Errorf("%w; if this repeats, mount with the earlier options", err)
 		}
 		if err := s.stopServers(); err != nil {
 			return err
@@ -300,8 +344,10 @@ func (s *Store) discard(ctx context.Context) error {
 	return s.Dir.RemoveState()
 }
 
-// SetLocalCheck makes the doctor report the problems that check returns.
-func (s *Store) SetLocalCheck(check func() []string) { s.cluster.SetLocalCheck(check) }
+// SetLocalCheck makes the doctor report the problems that check returns, and an offline start.
+func (s *Store) SetLocalCheck(check func() []string) {
+	s.cluster.SetLocalCheck(func() []string { return append(s.offlineProblems(), check()...) })
+}
 
 // YieldDiskSpace evicts cached data until the cache's disk has the given bytes free, if it can. It
 // may run concurrently with all methods but Close.
@@ -326,7 +372,7 @@ func (s *Store) startServers(ctx context.Context) (err error) {
 
 	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
 		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
-		Drivers: drivers.Drivers{Options: options, Opened: s.noteCredentials},
+		Drivers: drivers.Drivers{Options: options, Offline: s.offlineError},
 	})
 	if dfs.IsKind(err, dfs.Corrupted) || dfs.IsKind(err, dfs.Conflict) {
 		s.cfg.Log.Debug("cannot open the cache", "error", err) // Its advice is for clusters.
@@ -338,24 +384,16 @@ func (s *Store) startServers(ctx context.Context) (err error) {
 		return err
 	}
 
+	if s.offlineError() != nil { // A miss would fail.
+		if err := s.cluster.AwaitCache(); err != nil {
+			return err
+		}
+	}
+
 	s.client, err = client.New(client.Config{
 		Masters: s.cluster.Masters(), Identity: client.CurrentUser(), Name: "forebay mount",
 	})
 	return err
-}
-
-// noteCredentials makes the next run discard the cache if the servers have opened a store with
-// other credentials than those of the access ID.
-func (s *Store) noteCredentials(ctx context.Context, uri string) error {
-	store := s.store
-	if s.snapshot != nil && uri == s.snapshot.repository.URI {
-		store = s.snapshot.repository
-	}
-
-	if store.StillActsAs(ctx, s.Dir.Record.Principals[store.URI]) {
-		return nil
-	}
-	return s.Dir.MarkMixed()
 }
 
 // stopServers stops whatever startServers has started.
@@ -372,22 +410,15 @@ func (s *Store) stopServers() (err error) {
 	return err
 }
 
-// accessID returns the value of cachedir.Record.AccessID.
-func accessID(access drivers.Access, mountOptions map[string]string, allowOther bool) string {
-	id := access.Principal
-	if access.Public {
-		id = "no credentials"
-	}
-	if allowOther && !access.POSIX {
-		id += ", shared" // Modes that only the cache holds must never decide about access.
-	}
-
+// describeOptions returns the value of cachedir.Record.Options, which is not empty.
+func describeOptions(mountOptions map[string]string) string {
+	var settings []string
 	for _, name := range metadataOptions {
 		if value, set := mountOptions[name]; set {
-			id += fmt.Sprintf(", %s=%s", name, value)
+			settings = append(settings, name+"="+value)
 		}
 	}
-	return id
+	return fmt.Sprint(settings)
 }
 
 // attach adds the under-store mount m, or gives its settings to the one that is there. posix
@@ -467,7 +498,7 @@ func updateTo(m, old admin.Mount) admin.MountUpdate {
 }
 
 // startRecordingUsage saves the master's address and the cache's usage, and keeps the usage up to
-// date until s.stopRecording is called.
+// date until s.stopRecording is called. The same task ends the offline state.
 func (s *Store) startRecordingUsage() error {
 	s.Dir.Record.Master = s.cluster.Masters()[0]
 	s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
@@ -489,8 +520,13 @@ func (s *Store) startRecordingUsage() error {
 	s.h.Go("record-cache-usage", func() {
 		defer done.Set()
 		for s.h.Sleep(ctx, usageInterval) == nil {
-			if used := s.cluster.CachedBytes(); used != dir.Record.UsedBytes || saved != nil {
-				dir.Record.UsedBytes = used
+			old := dir.Record
+			dir.Record.UsedBytes = s.cluster.CachedBytes()
+			if dir.Record.Outage != "" && s.reconnect(ctx) == nil {
+				dir.Record.Outage = ""
+			}
+
+			if dir.Record != old || saved != nil {
 				saved = dir.Save() // An old value only makes the choice of a capacity less exact.
 			}
 		}

@@ -1,0 +1,182 @@
+//go:build e2e && linux
+
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/forebay/forebay/system/host/hosttest"
+	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
+)
+
+// masterFlag gives a command the address of the machine's only standalone mount.
+const masterFlag = ` -m $(sed -n 's/.*"master": "\(.*\)".*/\1/p' .cache/forebay/*/mount.json)`
+
+// withKey returns m with the variables for a key of server.
+func withKey(m *machine, server *s3fake.Server, key string) *machine {
+	return m.with("AWS_ENDPOINT_URL="+server.Options()["endpoint"], "AWS_REGION=us-east-1",
+		"AWS_ACCESS_KEY_ID="+key, "AWS_SECRET_ACCESS_KEY=x")
+}
+
+// TestMountStoreNewKey checks that a new key keeps the data, modes, pins and pending files of the
+// cache, and that a key with fewer permissions gets nothing from it that the store would refuse.
+func TestMountStoreNewKey(t *testing.T) {
+	t.Parallel()
+	server := s3fake.Start(t)
+	for _, key := range []string{"open/a", "open/b", "hidden/a", "unreadable/a", "unlisted/a"} {
+		server.Put(key, "data of "+key)
+	}
+
+	var gets atomic.Int64
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		key := strings.TrimPrefix(r.URL.Path, "/bucket/")
+		prefix := r.URL.Query().Get("prefix")
+		signedBy := func(id string) bool { return strings.Contains(r.Header.Get("Authorization"), "="+id+"/") }
+		secret := strings.HasPrefix(key+prefix, "hidden/") || strings.HasPrefix(key, "un") || key == "open/b"
+		writes := r.Method != http.MethodGet && r.Method != http.MethodHead
+		if (signedBy("narrow") && secret) || (signedBy("old") && writes) {
+			return &s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"}
+		}
+
+		if r.Method == http.MethodGet && strings.HasSuffix(key, "/a") {
+			gets.Add(1)
+		}
+		return nil
+	})
+
+	m := newMachine(t, root)
+	const mount = "forebay mount s3://bucket mnt --sync never"
+	const readAll = "ls mnt mnt/open mnt/hidden mnt/unreadable; cat mnt/open/* mnt/hidden/a mnt/un*/a"
+	m.ok("mkdir mnt")
+
+	p := withKey(m, server, "old").start(mount+" --write-back", "is mounted")
+	m.ok(readAll + "; chmod +x mnt/open/a mnt/unreadable/a; echo mine > mnt/pending; forebay fs pin /open/a" + masterFlag)
+	m.crash(p)
+
+	gets.Store(0)
+	withKey(m, server, "new").ok(mount + " --background")
+	m.ok(readAll+"; test -x mnt/open/a; forebay fs stat --json /open/a"+masterFlag, `"pinned": true`)
+	m.ok("umount mnt")
+	m.awaitNothingLeft()
+	if got, _ := server.Get("pending"); got != "mine\n" || gets.Load() != 0 {
+		t.Fatalf("the pending file is %q in the store, and %d files were fetched again", got, gets.Load())
+	}
+
+	withKey(m, server, "narrow").ok(mount+" --background; test -x mnt/unreadable/a; cat mnt/open/a", "data of open/a")
+	for _, line := range []string{
+		"ls mnt/hidden", "cat mnt/hidden/a", "cat mnt/unreadable/a", "cat mnt/unlisted/a", "cat mnt/open/b",
+	} {
+		m.fails(line, "Permission denied")
+	}
+	if n := gets.Load(); n != 0 {
+		t.Errorf("%d files were fetched again", n)
+	}
+
+	withKey(m, server, "new").ok("umount mnt; "+mount+" --background; "+readAll+"; umount mnt", "data of hidden/a")
+}
+
+// TestMountStoreOffline checks that the cache of an unreachable bucket is served without waiting,
+// only to its own credentials, and that pending files are uploaded when the bucket returns.
+func TestMountStoreOffline(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "cached", "in the cache", "other", "only in the store", "dir/file", "x")
+	m := newMachine(t, root).with(b.variables()...)
+	const mount = "forebay mount s3://data mnt --background --sync 0s"
+	m.ok("mkdir mnt")
+
+	b.refuseWrites.Store(true)
+	p := m.start("forebay mount s3://data mnt --write-back", "is mounted")
+	m.ok("ls mnt; cat mnt/cached; echo mine > mnt/pending")
+	m.crash(p)
+	b.refuseWrites.Store(false)
+
+	m.with("AWS_SECRET_ACCESS_KEY=wrong").fails(mount, "AWS_SECRET_ACCESS_KEY")
+	b.down.Store(true)
+	m.with("AWS_ACCESS_KEY_ID=other").fails(mount, "no connection", "other credentials")
+	m.fails(mount+" -O file_mode=600", "no connection", "other options")
+
+	m.ok(mount, "offline and read-only", "1 file(s) of an earlier run")
+	for range 2 { // The second round is served by a daemon that has resumed.
+		m.ok("timeout 10 cat mnt/cached mnt/pending; timeout 10 ls mnt", "in the cache", "mine", "other")
+		m.fails("timeout 10 cat mnt/other", "Input/output error")
+		m.fails("timeout 10 ls mnt/dir", "Input/output error")
+		m.fails("timeout 10 cat mnt/missing", "No such file")
+		m.fails("touch mnt/new", "Read-only")
+		m.fails("forebay admin doctor"+masterFlag, "the mount is offline")
+		m.ok(fmt.Sprint("kill -9 ", m.daemon(), "; cat mnt/cached"))
+	}
+
+	b.down.Store(false)
+	m.ok("until cat mnt/other 2>/dev/null; do sleep 0.2; done; ls mnt/dir", "only in the store", "file")
+	m.fails("forebay admin doctor"+masterFlag, "reachable again")
+	m.ok("umount mnt")
+	m.awaitNothingLeft()
+	b.has("pending", "mine\n")
+	m.ok(mount + "; echo again > mnt/new; umount mnt")
+}
+
+// TestMountStoreOfflineWithProvider checks an offline start while the store never answers, and the
+// program that provides the credentials hangs.
+func TestMountStoreOfflineWithProvider(t *testing.T) {
+	t.Parallel()
+	server := s3fake.Start(t)
+	server.Put("file", "cached")
+
+	m := newMachine(t, root).with("AWS_ENDPOINT_URL="+server.Options()["endpoint"], "AWS_REGION=us-east-1")
+	const mount = "forebay mount s3://bucket mnt --background"
+	m.ok(`mkdir mnt .aws
+		printf "[default]\ncredential_process = sh $PWD/login\n" > .aws/config
+		echo 'cat <<END
+{"Version": 1, "AccessKeyId": "K", "SecretAccessKey": "S"}
+END' > login`)
+	m.ok(mount+"; cat mnt/file; umount mnt", "cached")
+
+	m.ok("echo exit 1 > login")
+	m.fails(mount, "log in again")
+
+	server.Fail(func(r *http.Request) *s3fake.Failure {
+		<-r.Context().Done()
+		return &s3fake.Failure{HangUp: true}
+	})
+	m.ok("echo sleep 100 > login; "+mount+"; timeout 10 cat mnt/file; umount mnt", "offline", "cached")
+	m.awaitNothingLeft()
+}
+
+// TestMountStoreMistypedPrefix checks that only a prefix without any key is reported.
+func TestMountStoreMistypedPrefix(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...)
+	m.ok("mkdir mnt")
+
+	for _, prefix := range []string{"", "marked"} {
+		out := m.ok("forebay mount s3://data/" + prefix + " mnt --background --read-only; umount mnt")
+		if strings.Contains(out, "nothing below") {
+			t.Errorf("the prefix %q is reported:\n%s", prefix, out)
+		}
+		b.put("marked/", "")
+	}
+
+	const mount = "forebay mount s3://data/mark mnt --background"
+	m.fails(mount+" --read-only", "nothing below this prefix")
+	m.ok(mount+"; echo x > mnt/file; umount mnt", "nothing below s3://data/mark")
+	m.ok(mount+" --read-only; cat mnt/file; umount mnt", "x")
+}
+
+// TestRootStoreEndpoint checks that a master's root store is at the endpoint of its environment.
+func TestRootStoreEndpoint(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "from the bucket")
+	port, err := hosttest.FreePorts(64)
+	must(t, err)
+
+	m := newMachine(t, root).with(b.variables()...).with(fmt.Sprint("FOREBAY_MASTERS=127.0.0.1:", port))
+	m.start(fmt.Sprintf("forebay master --set master.root.uri=s3://data --set security.mounts=/none "+
+		"--set master.address=127.0.0.1:%d --set master.journal.address=127.0.0.1:%d --set master.http.address= "+
+		"--set master.journal.dir=$PWD/journal --set master.metadata.dir=$PWD/metadata", port, port+1), "")
+	m.ok("until forebay fs ls /file; do sleep 0.2; done; forebay fs mounts --json", b.endpoint)
+}
