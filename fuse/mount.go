@@ -399,6 +399,15 @@ func (m *Mounted) serve() error {
 	})
 }
 
+// Options returns the options of the mount, with the defaults filled in.
+func (m *Mounted) Options() Options { return m.options }
+
+// UnsentFiles returns the number of files in the staging directory whose upload has failed.
+func (m *Mounted) UnsentFiles() int64 {
+	count, _ := staging.CountUnsent(disk.Real, m.options.StagingDir)
+	return count
+}
+
 // Passthrough returns nil if passthrough is enabled, or else the reason why it is not.
 func (m *Mounted) Passthrough() error { return m.passthroughErr }
 

@@ -95,6 +95,12 @@ func (l *Loaded) Settings() []Setting {
 	return all
 }
 
+// IsDefault reports whether no source has set key.
+func (l *Loaded) IsDefault(key string) bool {
+	_, set := l.origins[key]
+	return !set
+}
+
 // origin returns where a key's value came from.
 func (l *Loaded) origin(key string) string {
 	if o, ok := l.origins[key]; ok {

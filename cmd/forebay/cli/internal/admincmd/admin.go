@@ -102,11 +102,13 @@ func masterRows(r *admin.Report, row func(...any)) {
 }
 
 func doctorCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
-	return &cobra.Command{
-		Use: "doctor", Short: "Check the cluster for problems", Args: cobra.NoArgs,
+	cmd := &cobra.Command{
+		Use: "doctor [PATH]", Short: "Check the cluster for problems", Args: cobra.MaximumNArgs(1),
 		Long: `Check every master, worker and under store, and print each problem with its remedy.
-The exit code is 1 if there are any problems. Advice on costly settings does not affect it.`,
-		Example: "  forebay admin doctor",
+The exit code is 1 if there are any problems. Advice on costly settings does not affect it.
+
+A local PATH under a FUSE mount selects the cluster of that mount.`,
+		Example: "  forebay admin doctor\n  forebay admin doctor ~/data",
 		RunE: dialer.OnMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			d, err := m.Doctor(ctx)
 			switch {
@@ -134,6 +136,9 @@ The exit code is 1 if there are any problems. Advice on costly settings does not
 			return err
 		}),
 	}
+
+	cmd.RunE = dialer.Located(connection.AllPaths, cmd.RunE)
+	return cmd
 }
 
 func checkpointCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {

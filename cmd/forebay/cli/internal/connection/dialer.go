@@ -1,4 +1,5 @@
 // Package connection connects commands to a cluster, and ends them early if no master is running.
+// The cluster is the configured one, or that of the FUSE mount which has a command's paths.
 package connection
 
 import (
@@ -70,6 +71,12 @@ func (d *Dialer) Close() {
 
 // SecureHost returns a host whose connections use the configured credentials.
 func (d *Dialer) SecureHost() (host.Host, error) {
+	if dir := d.namedMount(); dir != "" {
+		if err := d.useMountAt(context.Background(), dir); err != nil { // It has its own time limits.
+			return nil, err
+		}
+	}
+
 	loaded, err := d.conf.Load(nil)
 	if err == nil && d.Transport == nil {
 		d.Transport, err = transport.Open(node.Credentials(loaded.Config.Security))
@@ -153,7 +160,8 @@ func (d *Dialer) Identity(h host.Host, c config.Client) (id dfs.Identity, err er
 	return id, nil
 }
 
-// Run returns a RunE function that calls do with the client.
+// Run returns a RunE function that calls do with the client. A command that takes paths uses
+// RunOn instead.
 func (d *Dialer) Run(do func(ctx context.Context, c *client.Client, args []string) error) cmdline.RunFunc {
 	return func(cmd *cobra.Command, args []string) error {
 		c, err := d.Connect()
@@ -165,9 +173,18 @@ func (d *Dialer) Run(do func(ctx context.Context, c *client.Client, args []strin
 }
 
 // OnPaths returns a RunE function that calls do for each path argument in order. It prints errors
-// and continues.
+// and continues. The paths may be local; see Locate.
 func (d *Dialer) OnPaths(do func(ctx context.Context, c *client.Client, path dfs.Path) error) cmdline.RunFunc {
-	return d.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	return d.onEach(Path, do)
+}
+
+// OnTargets is like OnPaths for a command that removes its paths.
+func (d *Dialer) OnTargets(do func(ctx context.Context, c *client.Client, path dfs.Path) error) cmdline.RunFunc {
+	return d.onEach(Target, do)
+}
+
+func (d *Dialer) onEach(role Role, do func(context.Context, *client.Client, dfs.Path) error) cmdline.RunFunc {
+	return d.RunOn(Operands{role, role, role}, func(ctx context.Context, c *client.Client, args []string) error {
 		var failed console.Failures
 		for _, text := range args {
 			if err := ctx.Err(); err != nil {

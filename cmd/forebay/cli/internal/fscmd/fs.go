@@ -26,8 +26,9 @@ func Command(con *console.Console, dialer *connection.Dialer, h host.Host) *cobr
 		Use:   "fs",
 		Short: "Work with files and directories",
 		Long: `Work with the files and directories in Forebay's namespace, the directory tree that the cluster
-serves. Paths are absolute, such as /a/b. Control characters in names are escaped in text output
-and preserved in JSON.`,
+serves. Control characters in names are escaped in text output and preserved in JSON.
+
+` + connection.LocalPathsHelp,
 	}
 
 	cmdline.Group(fs, lsCommand(con, dialer), statCommand(con, dialer), duCommand(con, dialer),
@@ -254,7 +255,7 @@ func testCommand(dialer *connection.Dialer) *cobra.Command {
 		}[name], name, false, what)
 	}
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	cmd.RunE = dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		path, err := dfs.ParsePath(args[0])
 		if err != nil {
 			return err

@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -89,7 +90,7 @@ store and are fetched again when read. Files that are pinned, or not yet in the 
 	v := jobcmd.NewVerb(con, h, cmd, job.Free)
 	cmd.Flags().BoolVarP(&v.Spec.Force, "force", "f", false, "also free pinned files")
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	cmd.RunE = dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		return onFilesAndTrees(ctx, con, c, v, args, nil, func(path string) error {
 			n, err := c.Free(ctx, path, client.FreeOptions{Force: v.Spec.Force})
 			if err != nil {
@@ -135,7 +136,7 @@ namespace up to date with the under store.
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		var listed []string
 		if *list != "" {
 			listed, err = readList(con, *list)
@@ -147,8 +148,17 @@ namespace up to date with the under store.
 		if len(args)+len(listed) == 0 {
 			return dfs.Errorf(dfs.InvalidArgument, "read --from-file", *list, "no path was given")
 		}
-		return onFilesAndTrees(ctx, con, c, v, args, listed, nil)
-	})
+
+		return dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, paths []string) error {
+			named, listed := paths[:len(args)], paths[len(args):]
+			for _, p := range listed {
+				if _, err := dfs.ParsePath(p); err != nil {
+					return dfs.Wrap(err, "read --from-file", *list)
+				}
+			}
+			return onFilesAndTrees(ctx, con, c, v, named, listed, nil)
+		})(cmd, slices.Concat(args, listed))
+	}
 	return cmd
 }
 
@@ -176,13 +186,7 @@ func readList(con *console.Console, name string) ([]string, error) {
 			"it is too long: split it, or name directories or patterns")
 	}
 
-	paths := strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' })
-	for _, p := range paths {
-		if _, err := dfs.ParsePath(p); err != nil {
-			return nil, err
-		}
-	}
-	return paths, nil
+	return strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' }), nil
 }
 
 func replicationCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
@@ -253,7 +257,7 @@ waiting to be written and that you are allowed to see. The exit code is then 0 i
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}
 
-	begin := dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	begin := dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		return onFilesAndTrees(ctx, con, c, v, args, nil, func(path string) error {
 			n, err := c.Persist(ctx, path)
 			if err != nil {
@@ -266,12 +270,16 @@ waiting to be written and that you are allowed to see. The exit code is then 0 i
 	look := dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		return PrintPending(con, path, admin.For(c).PersistStatus(ctx, path))
 	})
+	lookAtAll := dialer.RunOn(connection.NoPaths, func(ctx context.Context, c *client.Client, _ []string) error {
+		return PrintPending(con, dfs.Root, admin.For(c).PersistStatus(ctx, dfs.Root))
+	})
+
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		switch {
 		case !status:
 			return begin(cmd, args)
 		case len(args) == 0:
-			args = []string{"/"}
+			return lookAtAll(cmd, args)
 		}
 		return look(cmd, args)
 	}

@@ -57,7 +57,7 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	f.Var((*cmdline.SyncFlag)(&m.SyncInterval), "sync", cmdline.SyncUsage)
 	cmd.AddCommand(mountUpdateCommand(dialer))
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) (err error) {
+	cmd.RunE = dialer.RunOn(connection.FirstPath, func(ctx context.Context, c *client.Client, args []string) (err error) {
 		m.Path, err = dfs.ParsePath(args[0])
 		if err != nil {
 			return err
@@ -155,7 +155,7 @@ func unmountCommand(dialer *connection.Dialer) *cobra.Command {
 under store is not changed. The command fails if a file below PATH has not been written to the
 under store yet, because that file would be lost.`,
 		Example: "  forebay fs unmount /bucket\n  forebay fs unmount --force /hung-bucket",
-		RunE: dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+		RunE: dialer.OnTargets(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			return admin.For(c).UnmountWith(ctx, path, o)
 		}),
 	}
@@ -171,7 +171,7 @@ under store yet, because that file would be lost.`,
 func mountsCommand(con *console.Console, dialer *connection.Dialer) *cobra.Command {
 	return &cobra.Command{
 		Use: "mounts", Short: "List under-store mounts", Args: cobra.NoArgs, Example: "  forebay fs mounts --json",
-		RunE: dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: dialer.RunOn(connection.NoPaths, func(ctx context.Context, c *client.Client, _ []string) error {
 			mounts, err := admin.For(c).Mounts(ctx)
 			if err != nil {
 				return err

@@ -47,7 +47,7 @@ reads of any client, and forget it at its end or after 15 minutes without progre
 	cmd.MarkFlagsOneRequired("order", "cancel")
 	cmd.MarkFlagsMutuallyExclusive("order", "cancel")
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	cmd.RunE = dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		if cmd.Flags().Changed("cancel") {
 			return cancelPlan(ctx, con, c, cancel)
 		}

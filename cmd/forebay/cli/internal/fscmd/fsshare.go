@@ -91,7 +91,7 @@ func shareListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Co
 		Long: `Show the cache shares of the directories that you may list. Sizes include replicas. The hit ratio
 covers the bytes read since each worker started. ID is the label of the share's metrics.`,
 		Example: "  forebay fs share ls\n  forebay fs share ls --json",
-		RunE: dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: dialer.RunOn(connection.NoPaths, func(ctx context.Context, c *client.Client, _ []string) error {
 			shares, err := admin.For(c).Shares(ctx)
 			if err != nil {
 				return err

@@ -299,7 +299,7 @@ func quotaListCommand(con *console.Console, dialer *connection.Dialer) *cobra.Co
 			})(cmd, args)
 		}
 
-		return dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
+		return dialer.RunOn(connection.NoPaths, func(ctx context.Context, c *client.Client, _ []string) error {
 			for u, err := range admin.For(c).Quotas(ctx) {
 				if err := show(u, err); err != nil {
 					return err

@@ -98,7 +98,8 @@ under store confirms that they do not exist there.`,
 	cmd.Flags().BoolVar(&v.Spec.Delete, "delete", false,
 		"after copying, remove files that exist only in the target; implies --force")
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	operands := connection.Operands{First: connection.Path, Last: connection.Target}
+	cmd.RunE = dialer.RunOn(operands, func(ctx context.Context, c *client.Client, args []string) error {
 		writing.Force = v.force || v.Spec.Delete
 		opts, err := writing.Options()
 		if err != nil {
@@ -163,7 +164,8 @@ store. With -f it merges into an existing directory, so -fT continues a move tha
 	}
 
 	v := newTwoPathVerb(con, h, cmd, job.Move)
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	operands := connection.Operands{First: connection.Target, Last: connection.Target}
+	cmd.RunE = dialer.RunOn(operands, func(ctx context.Context, c *client.Client, args []string) error {
 		if !v.Deferred() {
 			if err := v.rename(ctx, c, args); !dfs.IsKind(err, dfs.CrossMount) {
 				return err
@@ -268,7 +270,8 @@ under only one name.`,
 	}
 
 	cmd.Flags().BoolVarP(&symbolic, "symbolic", "s", false, "create a symbolic link; required")
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	operands := connection.Operands{Last: connection.Target}
+	cmd.RunE = dialer.RunOn(operands, func(ctx context.Context, c *client.Client, args []string) error {
 		if !symbolic {
 			return dfs.Errorf(dfs.InvalidArgument, "link", args[1],
 				"hard links are not supported: pass -s for a symbolic link, or use 'forebay fs cp'")
@@ -310,7 +313,7 @@ needs no job, because a tree of any size leaves the namespace at once.`,
 	f.BoolVar(&o.DiscardSettings, "discard-settings", false,
 		"with --cache-only, also drop permissions and limits that only Forebay knows")
 
-	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
+	cmd.RunE = dialer.OnTargets(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		o.Recursive = v.Recursive
 		v.Spec.Force = o.Force
 		return remove(ctx, c, v, path, o)

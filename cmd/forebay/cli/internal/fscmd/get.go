@@ -28,7 +28,8 @@ appears under its name only when it is complete. If LOCAL is -, write to standar
 	}
 
 	flags.register(cmd)
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	operands := connection.Operands{First: connection.Path, Middle: connection.Path}
+	cmd.RunE = dialer.RunOn(operands, func(ctx context.Context, c *client.Client, args []string) error {
 		sources, target := args[:len(args)-1], args[len(args)-1]
 		info, err := os.Stat(target)
 		into := err == nil && info.IsDir()

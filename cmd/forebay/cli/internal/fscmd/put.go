@@ -102,7 +102,8 @@ is read from standard input.`,
 	flags.register(cmd)
 	flags.registerWriting(cmd)
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	operands := connection.Operands{Last: connection.Target}
+	cmd.RunE = dialer.RunOn(operands, func(ctx context.Context, c *client.Client, args []string) error {
 		opts, err := flags.Options()
 		if err != nil {
 			return err

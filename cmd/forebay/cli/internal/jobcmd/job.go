@@ -59,7 +59,7 @@ func PrintSubmitted(con *console.Console, j *pb.Job) error {
 func jobListCommand(con *console.Console, dialer *connection.Dialer, use, short string, ended bool) *cobra.Command {
 	return &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs, Example: "  forebay job " + use + " --json",
-		RunE: dialer.Run(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: dialer.RunOn(connection.NoPaths, func(ctx context.Context, c *client.Client, _ []string) error {
 			out := con.NewListing()
 			defer out.End()
 
@@ -107,7 +107,7 @@ func jobLine(w io.Writer, j *pb.Job) {
 func onJobs(
 	con *console.Console, dialer *connection.Dialer, do func(ctx context.Context, c *client.Client, id uint64) error,
 ) cmdline.RunFunc {
-	return dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	return dialer.RunOn(connection.NoPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		var failed console.Failures
 		for _, text := range args {
 			id, err := strconv.ParseUint(text, 10, 64)

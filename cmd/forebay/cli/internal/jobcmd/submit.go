@@ -106,7 +106,7 @@ func submitCommand(
 	watch := cmd.Flags().BoolP("watch", "w", false, "wait for the job to finish, like 'job watch'")
 	addSchedulingFlags(cmd, spec)
 
-	cmd.RunE = dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	cmd.RunE = dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		spec.Paths = args
 		j, err := admin.For(c).SubmitJob(ctx, spec)
 		if err != nil {

@@ -23,6 +23,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/systemd"
 	"github.com/forebay/forebay/fuse"
+	"github.com/forebay/forebay/fuse/control"
 	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
@@ -177,6 +178,7 @@ func Command(
 					con: con, conf: conf, dialer: dialer, h: h,
 					point: point, endpoint: endpoint, options: o, wait: wait,
 				}
+				defer func() { d.control.Close(err) }()
 				if store.uri != "" {
 					return d.serveStore(cmd.Context(), store)
 				}
@@ -309,6 +311,9 @@ type daemon struct {
 	endpoint config.HTTP // for metrics
 	options  fuse.Options
 	wait     time.Duration // how long the cluster or the store may take to come up
+
+	cacheDir string          // "" unless the daemon runs the servers of a store
+	control  *control.Server // nil until the file system is mounted
 }
 
 var startBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: .5}
@@ -422,6 +427,7 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
 	}
 
+	d.serveControl(m, source)
 	supervisor.NotifyReady(conf.Environ)
 	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", source, point) // scripts wait for this line
 	if reason := m.Passthrough(); reason == nil {
@@ -435,7 +441,11 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 	}
 
 	mounted, end := h.WithCancel(context.WithoutCancel(ctx))
-	h.Go("wait-for-unmount", func() { m.Wait(); end() })
+	h.Go("wait-for-unmount", func() {
+		m.Wait()
+		d.control.SetUnmounted()
+		end()
+	})
 
 	watcher := host.NewGroup(h, 0)
 	if watch != nil {

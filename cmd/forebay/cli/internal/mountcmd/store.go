@@ -192,6 +192,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	loaded.Config.Client.Groups = nil
 	loaded.Config.Client.Replication.Durable = 1
 
+	d.cacheDir = store.Dir.Path
 	o := &d.options
 	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
 	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Offline || store.Dir.Record.Commit != ""

@@ -46,7 +46,7 @@ A snapshot's manifest lists its files. It is kept in a repository, the hidden di
 // onDirectory returns a RunE function for a command whose first argument is a directory, by default
 // the root. do gets the other arguments.
 func (s commands) onDirectory(do func(context.Context, *client.Client, dfs.Path, []string) error) cmdline.RunFunc {
-	return s.dialer.Run(func(ctx context.Context, c *client.Client, args []string) error {
+	return s.dialer.RunOn(connection.FirstPath, func(ctx context.Context, c *client.Client, args []string) error {
 		if len(args) == 0 {
 			return do(ctx, c, dfs.Root, nil)
 		}
