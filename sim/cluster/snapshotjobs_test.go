@@ -212,33 +212,34 @@ func TestSnapshotJobOfUser(t *testing.T) {
 	})
 }
 
-// TestSnapshotJobRemoval interrupts a removal, repeats it during an outage, and cleans up later.
+// TestSnapshotJobRemoval interrupts a removal, and repeats it during an outage and after.
 func TestSnapshotJobRemoval(t *testing.T) {
 	r := newSnapshotRig(t, 1, false, 3, 3)
-	old := r.create("v1", withCopies)
+	r.create("v1", withCopies)
 	id := r.submitJob(admin.SnapshotOptions{}.Job(job.RemoveSnapshot, "/data", "v1"))
 	r.advance(time.Second)
 	r.control(id, proto.ControlJobRequest_CANCEL)
 	r.wantProblem("has stopped")
 
+	id = r.submitJob(admin.SnapshotOptions{}.Job(job.RemoveSnapshot, "/data", "v1"))
 	r.setStoreFaults(store.Faults{Down: true})
-	if warnings := r.remove("v1"); len(warnings) != 1 || !strings.Contains(warnings[0], old.Digest) {
-		t.Errorf("warnings = %q, want the command that cleans up", warnings)
-	}
+	r.advance(time.Minute)
+	r.control(id, proto.ControlJobRequest_CANCEL)
 	r.setStoreFaults(store.Faults{})
+	r.advance(time.Minute)
+	r.wantProblem("has stopped")
+	r.remove("v1")
+	r.wantNoRepository()
 
 	r.putObjects(1, "other/f")
-	current := r.create("v1", admin.SnapshotOptions{})
-	o := admin.SnapshotOptions{Repository: "/data"}
-	r.wantFailure(r.submitJob(o.Job(job.ImportSnapshot, "/other", "v1")), dfs.Conflict, old.Digest)
-	o.Digest, _ = repository.ParseDigest(old.Digest)
-	r.finish(r.submitJob(o.Job(job.ImportSnapshot, "/other", "v1")))
-
-	if j := r.waitForJob(r.submitJob(o.Job(job.PruneSnapshots, "/data", "v1"))); j.Counts.Removed != 0 {
-		t.Errorf("job = %v, want it to spare what an imported snapshot uses", j)
-	}
+	r.create("v1", admin.SnapshotOptions{})
+	r.finish(r.submitJob(admin.SnapshotOptions{Repository: "/data"}.Job(job.ImportSnapshot, "/other", "v1")))
+	r.remove("v1")
 	r.wantProblem("/other/.snapshot/v1")
+
+	current := r.create("v1", admin.SnapshotOptions{})
 	r.finish(r.submitJob(admin.SnapshotOptions{}.Job(job.RemoveSnapshot, "/other", "v1")))
+	r.wantDamage("v1")
 
 	digest, _ := repository.ParseDigest(current.Digest)
 	r.putObjects(1, "data/"+ufs.SnapshotRepository+"/"+snapshot.ChunkPath(digest))
@@ -435,7 +436,12 @@ func TestFileInPlaceOfSnapshotDirectory(t *testing.T) {
 	wantReported(1)
 	wantReported(1)
 
-	r.remove("v1")
+	r.step("look for the snapshot", func(ctx context.Context) error {
+		if _, err := r.api.Snapshot(ctx, "/data", "v1"); !dfs.IsKind(err, dfs.NotFound) {
+			return fmt.Errorf("got %w, want NotFound", err)
+		}
+		return nil
+	})
 	wantReported(0)
 	r.wantLength(3, "/data")
 }

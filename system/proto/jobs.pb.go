@@ -400,8 +400,8 @@ func (x *ListStoredSnapshotsResponse) GetNext() string {
 // StoredSnapshot is a descriptor in a repository.
 type StoredSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Snapshot      *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // without access and locations; its directory is the creator's
-	Damage        string                 `protobuf:"bytes,2,opt,name=damage,proto3" json:"damage,omitempty"`     // if not empty, snapshot has only its name and ID
+	Snapshot      *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"` // as repository.Repository.Descriptor returns it
+	Damage        string                 `protobuf:"bytes,2,opt,name=damage,proto3" json:"damage,omitempty"`     // if not empty, snapshot has only its name
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -459,7 +459,6 @@ type SnapshotSpec struct {
 	Owner      string                 `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`           // import
 	Group      string                 `protobuf:"bytes,5,opt,name=group,proto3" json:"group,omitempty"`           // create, import
 	Mode       *uint32                `protobuf:"varint,6,opt,name=mode,proto3,oneof" json:"mode,omitempty"`
-	Digest     []byte                 `protobuf:"bytes,7,opt,name=digest,proto3" json:"digest,omitempty"` // import, prune: selects among the stored snapshots with the name
 	// The leader sets the remaining fields.
 	Source        *SnapshotSource `protobuf:"bytes,8,opt,name=source,proto3" json:"source,omitempty"`        // without a root; for a removal, only the ID
 	Superuser     bool            `protobuf:"varint,9,opt,name=superuser,proto3" json:"superuser,omitempty"` // the job's owner is the superuser
@@ -537,13 +536,6 @@ func (x *SnapshotSpec) GetMode() uint32 {
 		return *x.Mode
 	}
 	return 0
-}
-
-func (x *SnapshotSpec) GetDigest() []byte {
-	if x != nil {
-		return x.Digest
-	}
-	return nil
 }
 
 func (x *SnapshotSpec) GetSource() *SnapshotSource {
@@ -3035,7 +3027,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x04next\x18\x02 \x01(\tR\x04next\"a\n" +
 	"\x0eStoredSnapshot\x127\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x1b.forebay.v1.DatasetSnapshotR\bsnapshot\x12\x16\n" +
-	"\x06damage\x18\x02 \x01(\tR\x06damage\"\x8e\x02\n" +
+	"\x06damage\x18\x02 \x01(\tR\x06damage\"\xf6\x01\n" +
 	"\fSnapshotSpec\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -3044,8 +3036,7 @@ const file_forebay_v1_jobs_proto_rawDesc = "" +
 	"\x04copy\x18\x03 \x01(\bR\x04copy\x12\x14\n" +
 	"\x05owner\x18\x04 \x01(\tR\x05owner\x12\x14\n" +
 	"\x05group\x18\x05 \x01(\tR\x05group\x12\x17\n" +
-	"\x04mode\x18\x06 \x01(\rH\x00R\x04mode\x88\x01\x01\x12\x16\n" +
-	"\x06digest\x18\a \x01(\fR\x06digest\x122\n" +
+	"\x04mode\x18\x06 \x01(\rH\x00R\x04mode\x88\x01\x01\x122\n" +
 	"\x06source\x18\b \x01(\v2\x1a.forebay.v1.SnapshotSourceR\x06source\x12\x1c\n" +
 	"\tsuperuser\x18\t \x01(\bR\tsuperuserB\a\n" +
 	"\x05_mode\"\xdb\x01\n" +

@@ -2029,11 +2029,13 @@ func (x *Result) GetSnapshots() []*DatasetSnapshot {
 
 // ListSnapshots returns a page of the dataset snapshots of a directory, and Result.next_token.
 type ListSnapshots struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`            // if not empty, return only this snapshot, or fail with NOT_FOUND
-	Recursive     bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"` // include those of the descendants that the caller may list
-	StartAfter    string                 `protobuf:"bytes,4,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Path       string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Name       string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`            // if not empty, return only this snapshot, or fail with NOT_FOUND
+	Recursive  bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"` // include those of the descendants that the caller may list
+	StartAfter string                 `protobuf:"bytes,4,opt,name=start_after,json=startAfter,proto3" json:"start_after,omitempty"`
+	// Answer from the masters' records. Otherwise the leader first reads the repository in path.
+	OnlyKnown     bool `protobuf:"varint,5,opt,name=only_known,json=onlyKnown,proto3" json:"only_known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2096,8 +2098,15 @@ func (x *ListSnapshots) GetStartAfter() string {
 	return ""
 }
 
+func (x *ListSnapshots) GetOnlyKnown() bool {
+	if x != nil {
+		return x.OnlyKnown
+	}
+	return false
+}
+
 // AddSnapshot publishes a dataset snapshot. Only job executors send it, as the job's owner. It
-// succeeds if the snapshot exists with the same ID.
+// succeeds if the snapshot exists with the same ID, and replaces a record that a sync has made of it.
 type AddSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Snapshot      *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
@@ -3835,7 +3844,8 @@ type GetStatus struct {
 	LinkedMaxAgeNs int64 `protobuf:"varint,15,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
 	// A client that will change the real path says so, and gets the refusals that the change would.
 	Purpose       Purpose `protobuf:"varint,16,opt,name=purpose,proto3,enum=forebay.v1.Purpose" json:"purpose,omitempty"`
-	IfParent      uint64  `protobuf:"varint,17,opt,name=if_parent,json=ifParent,proto3" json:"if_parent,omitempty"` // if not 0, fail with STALE unless the entry is in this directory
+	IfParent      uint64  `protobuf:"varint,17,opt,name=if_parent,json=ifParent,proto3" json:"if_parent,omitempty"`    // if not 0, fail with STALE unless the entry is in this directory
+	OnlyKnown     bool    `protobuf:"varint,18,opt,name=only_known,json=onlyKnown,proto3" json:"only_known,omitempty"` // never ask the under store, not even about a name that the namespace lacks
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3973,6 +3983,13 @@ func (x *GetStatus) GetIfParent() uint64 {
 		return x.IfParent
 	}
 	return 0
+}
+
+func (x *GetStatus) GetOnlyKnown() bool {
+	if x != nil {
+		return x.OnlyKnown
+	}
+	return false
 }
 
 // CacheLease says what a client may cache of a result. Its times are measured from the request, and
@@ -6812,13 +6829,15 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\x120\n" +
 	"\bresolved\x182 \x01(\v2\x14.forebay.v1.ResolvedR\bresolved\x12@\n" +
 	"\x0esnapshot_grant\x183 \x01(\v2\x19.forebay.v1.SnapshotGrantR\rsnapshotGrant\x129\n" +
-	"\tsnapshots\x184 \x03(\v2\x1b.forebay.v1.DatasetSnapshotR\tsnapshots\"v\n" +
+	"\tsnapshots\x184 \x03(\v2\x1b.forebay.v1.DatasetSnapshotR\tsnapshots\"\x95\x01\n" +
 	"\rListSnapshots\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1c\n" +
 	"\trecursive\x18\x03 \x01(\bR\trecursive\x12\x1f\n" +
 	"\vstart_after\x18\x04 \x01(\tR\n" +
-	"startAfter\"F\n" +
+	"startAfter\x12\x1d\n" +
+	"\n" +
+	"only_known\x18\x05 \x01(\bR\tonlyKnown\"F\n" +
 	"\vAddSnapshot\x127\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x1b.forebay.v1.DatasetSnapshotR\bsnapshot\"\xa7\x01\n" +
 	"\x11SetSnapshotAccess\x12\x12\n" +
@@ -6950,7 +6969,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\f_max_percent\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\xd2\x03\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\xf1\x03\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -6968,7 +6987,9 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"max_age_ns\x18\x0e \x01(\x03R\bmaxAgeNs\x12)\n" +
 	"\x11linked_max_age_ns\x18\x0f \x01(\x03R\x0elinkedMaxAgeNs\x12-\n" +
 	"\apurpose\x18\x10 \x01(\x0e2\x13.forebay.v1.PurposeR\apurpose\x12\x1b\n" +
-	"\tif_parent\x18\x11 \x01(\x04R\bifParent\"\xb4\x01\n" +
+	"\tif_parent\x18\x11 \x01(\x04R\bifParent\x12\x1d\n" +
+	"\n" +
+	"only_known\x18\x12 \x01(\bR\tonlyKnown\"\xb4\x01\n" +
 	"\n" +
 	"CacheLease\x12\x1b\n" +
 	"\tstatus_ns\x18\x01 \x01(\x03R\bstatusNs\x12\x1d\n" +

@@ -2392,6 +2392,16 @@ func (m *ListSnapshots) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.OnlyKnown {
+		i--
+		if m.OnlyKnown {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x28
+	}
 	if len(m.StartAfter) > 0 {
 		i -= len(m.StartAfter)
 		copy(dAtA[i:], m.StartAfter)
@@ -4018,6 +4028,18 @@ func (m *GetStatus) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 	if m.unknownFields != nil {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
+	}
+	if m.OnlyKnown {
+		i--
+		if m.OnlyKnown {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x1
+		i--
+		dAtA[i] = 0x90
 	}
 	if m.IfParent != 0 {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.IfParent))
@@ -7672,6 +7694,9 @@ func (m *ListSnapshots) SizeVT() (n int) {
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
 	}
+	if m.OnlyKnown {
+		n += 2
+	}
 	n += len(m.unknownFields)
 	return n
 }
@@ -8328,6 +8353,9 @@ func (m *GetStatus) SizeVT() (n int) {
 	}
 	if m.IfParent != 0 {
 		n += 2 + protohelpers.SizeOfVarint(uint64(m.IfParent))
+	}
+	if m.OnlyKnown {
+		n += 3
 	}
 	n += len(m.unknownFields)
 	return n
@@ -14224,6 +14252,26 @@ func (m *ListSnapshots) UnmarshalVT(dAtA []byte) error {
 			}
 			m.StartAfter = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OnlyKnown", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.OnlyKnown = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])
@@ -18365,6 +18413,26 @@ func (m *GetStatus) UnmarshalVT(dAtA []byte) error {
 					break
 				}
 			}
+		case 18:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field OnlyKnown", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.OnlyKnown = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -1,13 +1,15 @@
 // Package snapshot presents dataset snapshots as read-only trees. A dataset snapshot is a fixed
 // version of a directory, and is unrelated to the Raft snapshots of the journal.
 //
-// The masters keep one record per snapshot. They answer a read below DIR/.snapshot/NAME with a
-// grant, with which a Reader executes that read and later ones from the snapshot's manifest. This
-// package has what masters, workers and clients must agree on: paths, statuses, and the locations
-// and cache keys of files and chunks. It does no I/O.
+// The store holds the snapshots, and the masters keep a record of each that they have seen there.
+// They answer a read below DIR/.snapshot/NAME with a grant, with which a Reader executes that read
+// and later ones from the snapshot's manifest. This package has what masters, workers and clients
+// must agree on: paths, statuses, and the locations and cache keys of files and chunks. It does no
+// I/O.
 package snapshot
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -33,6 +35,52 @@ const Lease = 10 * time.Second
 // Root returns DIR/.snapshot/NAME.
 func Root(s *proto.DatasetSnapshot) dfs.Path {
 	return dfs.Path(s.Directory).Join(DirName).Join(s.Name)
+}
+
+// ValidName reports whether a snapshot can have the name.
+func ValidName(name string) bool {
+	return !strings.Contains(name, "/") && ufs.WhyUnmappable(name) == "" && !ufs.IsRepositoryName(name)
+}
+
+// InOwnRepository reports whether the repository of s is in its directory. Every cluster finds such
+// a snapshot by itself. Any other must be imported.
+func InOwnRepository(s *proto.DatasetSnapshot) bool { return s.Repository == s.Directory }
+
+// Same reports whether two records or descriptors come from one creation.
+func Same(a, b *proto.DatasetSnapshot) bool {
+	if a.Source.Id == b.Source.Id {
+		return true
+	}
+	return a.Created == b.Created && bytes.Equal(a.Source.Root.GetDigest(), b.Source.Root.GetDigest())
+}
+
+// NarrowAccess takes read permission from the group of s, and from others, unless every one of
+// those users may read an entry with the given attributes.
+func NarrowAccess(s *proto.DatasetSnapshot, dir bool, a ufs.Attributes) {
+	need := uint32(0o4)
+	if dir {
+		need = 0o5
+	}
+
+	owner := a.Mode>>6&need == need || a.Owner == s.Owner
+	group := a.Mode>>3&need == need
+	other := a.Mode&need == need
+	switch {
+	case owner && group && other:
+	case owner && group && a.Group == s.Group:
+		s.Mode &= 0o440
+	default:
+		s.Mode &= 0o400
+	}
+}
+
+// Locate returns the directory and the name of the snapshot that p would be in, by its first
+// component DirName. name is empty if p ends there. ok is false if p has no such component.
+func Locate(p dfs.Path) (dir dfs.Path, name string, ok bool) {
+	for root := range PossibleRoots(p) {
+		return root.Parent().Parent(), root.Name(), true
+	}
+	return p.Parent(), "", p.Name() == DirName
 }
 
 // PossibleRoots yields the prefixes of p that have the form DIR/.snapshot/NAME, shortest first.

@@ -7,6 +7,8 @@ import (
 	"iter"
 	"time"
 
+	protobuf "google.golang.org/protobuf/proto"
+
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
@@ -22,8 +24,6 @@ type SnapshotOptions struct {
 	Repository dfs.Path
 	// Copy makes a creation copy the files to the repository.
 	Copy bool
-	// Digest selects among the stored snapshots with one name; see repository.ParseDigest.
-	Digest []byte
 
 	Owner, Group string
 	Mode         *uint32 // only the bits 0444
@@ -39,7 +39,7 @@ func (o SnapshotOptions) Job(kind string, dir dfs.Path, name string) *pb.JobSpec
 		Kind: kind, Paths: []string{string(dir)},
 		SkipUnmappable: o.SkipUnmappable, MaxRate: o.MaxRate, MaxRequests: o.MaxRequests,
 		Snapshot: &pb.SnapshotSpec{
-			Name: name, Repository: string(o.Repository), Copy: o.Copy, Digest: o.Digest,
+			Name: name, Repository: string(o.Repository), Copy: o.Copy,
 			Owner: o.Owner, Group: o.Group, Mode: o.Mode,
 		},
 	}
@@ -54,8 +54,8 @@ func (c *Client) CreateSnapshot(
 	return DescribeSnapshotJob(j), err
 }
 
-// ImportSnapshot makes a stored snapshot appear at dir/.snapshot/name, without writing to a store.
-// It returns Conflict if several digests have the name. Only the superuser may call it.
+// ImportSnapshot makes a snapshot from the repository in another directory appear at
+// dir/.snapshot/name, without writing to a store. Only the superuser may call it.
 func (c *Client) ImportSnapshot(
 	ctx context.Context, dir dfs.Path, name string, o SnapshotOptions,
 ) (*SnapshotInfo, error) {
@@ -97,11 +97,24 @@ func (c *Client) Snapshot(ctx context.Context, dir dfs.Path, name string) (*pb.D
 	return result.Snapshots[0], nil
 }
 
-// Snapshots yields the dataset snapshots of dir, or of its whole tree. An error ends the sequence.
+// Snapshots yields the dataset snapshots that the store has for dir. With recursive, it adds those
+// of the directories below that the cluster has seen. An error ends the sequence.
 func (c *Client) Snapshots(ctx context.Context, dir dfs.Path, recursive bool) iter.Seq2[*pb.DatasetSnapshot, error] {
+	return c.snapshotPages(ctx, &pb.ListSnapshots{Path: string(dir), Recursive: recursive})
+}
+
+// KnownSnapshots is like Snapshots, but asks no store.
+func (c *Client) KnownSnapshots(
+	ctx context.Context, dir dfs.Path, recursive bool,
+) iter.Seq2[*pb.DatasetSnapshot, error] {
+	return c.snapshotPages(ctx, &pb.ListSnapshots{Path: string(dir), Recursive: recursive, OnlyKnown: true})
+}
+
+func (c *Client) snapshotPages(ctx context.Context, first *pb.ListSnapshots) iter.Seq2[*pb.DatasetSnapshot, error] {
 	return paged(func(after string) ([]*pb.DatasetSnapshot, string, error) {
-		result, err := c.listSnapshots(ctx,
-			&pb.ListSnapshots{Path: string(dir), Recursive: recursive, StartAfter: after})
+		op := protobuf.CloneOf(first)
+		op.StartAfter = after
+		result, err := c.listSnapshots(ctx, op)
 		return result.GetSnapshots(), result.GetNextToken(), err
 	})
 }

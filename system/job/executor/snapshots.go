@@ -61,7 +61,7 @@ func (t *attempt) addCounts(n *proto.JobCounts) {
 func (t *attempt) snapshotNeeds(ctx context.Context, s *dfs.FileStatus) (bool, error) {
 	for dir := s.Path; !dir.IsRoot(); {
 		dir = dir.Parent()
-		for record, err := range admin.For(t.superuser).Snapshots(ctx, dir, false) {
+		for record, err := range admin.For(t.superuser).KnownSnapshots(ctx, dir, false) {
 			if err != nil {
 				return false, err
 			}

@@ -1,9 +1,12 @@
 package repository
 
 import (
+	"bytes"
 	"context"
+	"io"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -29,4 +32,28 @@ func (r *Repository) checkPrivate(ctx context.Context, own ufs.Entry) error {
 			dir.Owner, dir.Mode, own.Owner)
 	}
 	return nil
+}
+
+// WrittenBySuperuser reports whether no other user of a file system than root and superuser can have
+// written stored, which Descriptor has returned.
+func (r *Repository) WrittenBySuperuser(
+	ctx context.Context, stored *proto.DatasetSnapshot, superuser string,
+) (bool, error) {
+	name := r.path(descriptorPath(stored.Name))
+	e, err := r.Store.Stat(ctx, name)
+	if err != nil {
+		return false, err
+	}
+
+	body, err := r.Store.Open(ctx, name, 0, maxDescriptorBytes)
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = body.Close() }()
+
+	// The owner of the directory above can exchange repositories between any two requests.
+	data, err := io.ReadAll(body)
+	same := ufs.FingerprintOf(body) == e.Fingerprint && bytes.Equal(data, encodeDescriptor(stored))
+	trusted := e.Owner == "" || (dfs.Identity{User: e.Owner}).Superuser(superuser)
+	return err == nil && same && trusted && e.Mode&othersWrite == 0, err
 }

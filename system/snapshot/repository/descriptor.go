@@ -1,7 +1,6 @@
 package repository
 
 import (
-	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -9,14 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"path"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/snapshot/manifest"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -28,11 +26,15 @@ const (
 	digestPrefix       = "sha256:"
 )
 
-// descriptor is the stored form of a snapshot. Its path has the snapshot's name and ID.
+// descriptor is the stored form of a snapshot. Its object has the snapshot's name.
 type descriptor struct {
 	Format      int       `json:"format"`
-	Directory   string    `json:"directory"`
+	ID          uint64    `json:"id,string"`
+	Directory   string    `json:"directory,omitempty"` // empty for the directory that has the repository
 	Created     time.Time `json:"created"`
+	Owner       string    `json:"owner"`
+	Group       string    `json:"group"`
+	Mode        string    `json:"mode"` // octal
 	Protection  string    `json:"protection"`
 	Digest      string    `json:"digest"`
 	RootSize    int64     `json:"rootSize"`
@@ -41,8 +43,6 @@ type descriptor struct {
 	Directories int64     `json:"directories"`
 	Bytes       int64     `json:"bytes"`
 }
-
-var descriptorKey = regexp.MustCompile(`^([^/]+)/([0-9a-f]{16})\.json$`)
 
 const protectionPrefix = "SNAPSHOT_PROTECTION_"
 
@@ -65,18 +65,21 @@ func ParseDigest(text string) ([]byte, error) {
 	return digest, nil
 }
 
-// Key returns the position of a snapshot in the order of Descriptors.
-func Key(s *proto.DatasetSnapshot) string { return fmt.Sprintf("%s/%016x.json", s.Name, s.Source.Id) }
-
-func descriptorPath(s *proto.DatasetSnapshot) string { return descriptorsDir + "/" + Key(s) }
+func descriptorPath(name string) string { return descriptorsDir + "/" + name }
 
 func encodeDescriptor(s *proto.DatasetSnapshot) []byte {
 	root := s.Source.Root
-	data, _ := json.MarshalIndent(descriptor{ // It cannot fail.
-		Format: descriptorFormat, Directory: s.Directory, Created: time.Unix(0, s.Created).UTC(),
+	d := descriptor{
+		Format: descriptorFormat, ID: s.Source.Id, Created: time.Unix(0, s.Created).UTC(),
+		Owner: s.Owner, Group: s.Group, Mode: fmt.Sprintf("%04o", s.Mode),
 		Protection: ProtectionText(s.Protection), Digest: DigestText(root.Digest), RootSize: root.Size,
 		RootLevel: root.Level, Files: root.Files, Directories: root.Directories, Bytes: root.Bytes,
-	}, "", "  ")
+	}
+	if !snapshot.InOwnRepository(s) {
+		d.Directory = s.Directory
+	}
+
+	data, _ := json.MarshalIndent(d, "", "  ") // It cannot fail.
 	return append(data, '\n')
 }
 
@@ -101,117 +104,145 @@ func decodeDescriptor(data []byte) (*proto.DatasetSnapshot, error) {
 		return nil, errors.New("its protection, directory or time is invalid")
 	}
 
+	mode, err := strconv.ParseUint(d.Mode, 8, 32)
+	if err != nil || mode&^0o444 != 0 || max(len(d.Owner), len(d.Group)) > dfs.MaxUserBytes {
+		return nil, errors.New("its owner, group or mode is invalid")
+	}
+
 	return &proto.DatasetSnapshot{
 		Directory: d.Directory, Created: created, Protection: proto.SnapshotProtection(protection),
-		Source: &proto.SnapshotSource{Root: root},
+		Owner: d.Owner, Group: d.Group, Mode: uint32(mode), Source: &proto.SnapshotSource{Id: d.ID, Root: root},
 	}, nil
 }
 
-// PutDescriptor stores the descriptor of s, which keeps its chunks and copies from being swept. The
-// caller must hold a Lock.
+// ErrNameTaken returns the error for a new snapshot whose name the repository has.
+func (r *Repository) ErrNameTaken(name string) error {
+	return dfs.Errorf(dfs.AlreadyExists, "create dataset snapshot", r.path(descriptorPath(name)),
+		"the repository has a snapshot with this name: choose another one, or remove that first")
+}
+
+// PutDescriptor stores the descriptor of s, which takes its name, and keeps its chunks and copies
+// from being swept. It returns AlreadyExists if another snapshot has the name. The caller must hold
+// a Lock.
 func (r *Repository) PutDescriptor(ctx context.Context, s *proto.DatasetSnapshot) error {
-	_, err := r.ensure(ctx, descriptorPath(s), encodeDescriptor(s))
+	name := descriptorPath(s.Name)
+	data := encodeDescriptor(s)
+	if err := r.pace(ctx, int64(len(data)), 1); err != nil {
+		return err
+	}
+	if err := r.write(ctx, name, data, ufs.Condition{Absent: true}); !dfs.IsKind(err, dfs.AlreadyExists) {
+		return err
+	}
+
+	stored, err := r.Descriptor(ctx, s.Name)
+	switch {
+	case IsMissing(err):
+		return dfs.Errorf(dfs.Unavailable, "write", r.path(name), "another program has just removed it: retry")
+	case err != nil:
+		return err
+	case stored.Source.Id != s.Source.Id:
+		return r.ErrNameTaken(s.Name)
+	}
+
+	_, err = r.ensure(ctx, name, data) // An earlier try of the same creation has written it.
 	return err
 }
 
-// RemoveDescriptor removes the descriptor of s, if there is one.
+// RemoveDescriptor removes the descriptor of s. It does nothing if there is none, or if another
+// snapshot has the name.
 func (r *Repository) RemoveDescriptor(ctx context.Context, s *proto.DatasetSnapshot) error {
-	return r.remove(ctx, descriptorPath(s))
+	stored, err := r.Descriptor(ctx, s.Name)
+	switch {
+	case IsMissing(err), err == nil && !snapshot.Same(stored, s):
+		return nil
+	case err != nil:
+		return err
+	}
+	return r.RemoveName(ctx, s.Name)
 }
 
-// Descriptor reads the descriptor with the name and the ID of s. It returns Corrupted if that is
-// malformed.
-func (r *Repository) Descriptor(ctx context.Context, s *proto.DatasetSnapshot) (*proto.DatasetSnapshot, error) {
+// RemoveName removes whatever descriptor has the name, even a damaged one.
+func (r *Repository) RemoveName(ctx context.Context, name string) error {
+	return r.remove(ctx, descriptorPath(name))
+}
+
+// Descriptor reads the descriptor with a name. It returns Corrupted if that is malformed. The
+// result has no locations. Its Directory is empty if it is the one that has the repository, and
+// otherwise a path in the creating cluster.
+func (r *Repository) Descriptor(ctx context.Context, name string) (*proto.DatasetSnapshot, error) {
+	const op = "read descriptor"
 	if err := r.pace(ctx, 0, 1); err != nil {
 		return nil, err
 	}
 
-	data, err := r.read(ctx, descriptorPath(s), maxDescriptorBytes)
-	if err != nil {
+	data, err := r.read(ctx, descriptorPath(name), maxDescriptorBytes)
+	if IsMissing(err) || dfs.IsKind(err, dfs.IsDirectory) {
+		return nil, dfs.Errorf(dfs.NotFound, op, r.path(descriptorPath(name)),
+			"the repository has no dataset snapshot with this name: see 'forebay snapshot ls --stored'")
+	} else if err != nil {
 		return nil, err
 	}
 
 	stored, err := decodeDescriptor(data)
 	if err != nil {
-		return nil, dfs.Errorf(dfs.Corrupted, "read descriptor", r.path(descriptorPath(s)),
+		return nil, dfs.Errorf(dfs.Corrupted, op, r.path(descriptorPath(name)),
 			"%v: restore it, or remove it with 'forebay snapshot prune DIR NAME'", err)
 	}
 
-	stored.Name = s.Name
-	stored.Source.Id = s.Source.Id
+	stored.Name = name
 	return stored, nil
 }
 
-var errStopped = errors.New("the caller has stopped the listing")
-
-// Descriptors yields the snapshots whose Key follows after. An error ends the sequence.
-func (r *Repository) Descriptors(ctx context.Context, after string) iter.Seq2[*proto.StoredSnapshot, error] {
-	return r.descriptors(ctx, "", after)
-}
-
-// descriptors is Descriptors for the snapshots with one name, or for all if that is empty.
-func (r *Repository) descriptors(ctx context.Context, name, after string) iter.Seq2[*proto.StoredSnapshot, error] {
-	return func(yield func(*proto.StoredSnapshot, error) bool) {
-		err := r.list(ctx, path.Join(descriptorsDir, name), after, func(key string) error {
-			s, err := r.storedAt(ctx, ufs.Join(name, key))
-			if s != nil && !yield(s, nil) {
-				return errStopped
-			}
-			return err
-		})
-		if err != nil && !errors.Is(err, errStopped) {
-			yield(nil, err)
-		}
-	}
-}
-
-// storedAt returns nil for a foreign object, and for a descriptor that has just been removed.
-func (r *Repository) storedAt(ctx context.Context, key string) (*proto.StoredSnapshot, error) {
-	match := descriptorKey.FindStringSubmatch(key)
-	if match == nil || ufs.WhyUnmappable(match[1]) != "" {
-		return nil, nil
-	}
-
-	id, _ := strconv.ParseUint(match[2], 16, 64) // The pattern has matched.
-	named := &proto.DatasetSnapshot{Name: match[1], Source: &proto.SnapshotSource{Id: id}}
-	s, err := r.Descriptor(ctx, named)
+// Stored is like Descriptor, but returns nil if there is none, and reports damage in the result.
+func (r *Repository) Stored(ctx context.Context, name string) (*proto.StoredSnapshot, error) {
+	s, err := r.Descriptor(ctx, name)
 	switch {
 	case IsMissing(err):
 		return nil, nil
 	case IsDamage(err):
-		return &proto.StoredSnapshot{Snapshot: named, Damage: err.Error()}, nil
+		return &proto.StoredSnapshot{Snapshot: &proto.DatasetSnapshot{Name: name}, Damage: err.Error()}, nil
 	case err != nil:
 		return nil, err
 	}
 	return &proto.StoredSnapshot{Snapshot: s}, nil
 }
 
-// maxNamesakes limits the descriptors that Named reads.
-const maxNamesakes = 10_000
+var errStopped = errors.New("the caller has stopped the listing")
 
-// Named returns the snapshots with a name and, unless that is empty, a digest. It returns NotFound
-// if there are none.
-func (r *Repository) Named(ctx context.Context, name string, digest []byte) (found []*proto.StoredSnapshot, _ error) {
-	const op = "find stored dataset snapshot"
-	seen := 0
-	for s, err := range r.descriptors(ctx, name, "") {
-		if err != nil {
-			return nil, err
+// Descriptors yields the snapshots whose names follow after, in order. An error ends the sequence.
+func (r *Repository) Descriptors(ctx context.Context, after string) iter.Seq2[*proto.StoredSnapshot, error] {
+	return func(yield func(*proto.StoredSnapshot, error) bool) {
+		var names []string
+		flush := func() error {
+			found := make([]*proto.StoredSnapshot, len(names))
+			err := ForEach(ctx, r.Host, len(names), func(i int) (err error) {
+				found[i], err = r.Stored(ctx, names[i])
+				return err
+			})
+			names = nil
+
+			for _, s := range found {
+				if err == nil && s != nil && !yield(s, nil) {
+					return errStopped
+				}
+			}
+			return err
 		}
 
-		seen++
-		if seen > maxNamesakes {
-			return nil, dfs.Errorf(dfs.Conflict, op, name,
-				"over %d descriptors have this name: remove some", maxNamesakes)
+		err := r.list(ctx, descriptorsDir, after, func(key string) error {
+			if snapshot.ValidName(key) { // Other objects are other programs'.
+				names = append(names, key)
+			}
+			if len(names) < concurrency {
+				return nil
+			}
+			return flush()
+		})
+		if err == nil {
+			err = flush()
 		}
-		if len(digest) == 0 || bytes.Equal(digest, s.Snapshot.Source.Root.GetDigest()) {
-			found = append(found, s)
+		if err != nil && !errors.Is(err, errStopped) {
+			yield(nil, err)
 		}
 	}
-
-	if len(found) == 0 {
-		return nil, dfs.Errorf(dfs.NotFound, op, name,
-			"the repository has none with this name and digest: see 'forebay snapshot ls --stored'")
-	}
-	return found, nil
 }

@@ -33,8 +33,6 @@ func newRepository() *Repository {
 	return &Repository{Host: h, Store: mem.New(h), Dir: ufs.SnapshotRepository}
 }
 
-func noRoots(func(*proto.ManifestRef, error) bool) {}
-
 const testFiles = 1500
 
 // putSnapshot stores a snapshot with copies, and returns its chunks, children first.
@@ -74,7 +72,7 @@ func testSweep(t *testing.T) {
 	kept, chunks := putSnapshot(t, r, "kept")
 	removed, garbage := putSnapshot(t, r, "removed")
 	check(t, r.RemoveDescriptor(ctx, removed))
-	for _, foreign := range []string{"chunks/00/notes", "copies/00/" + strings.Repeat("f", 64), "snapshots/kept/x"} {
+	for _, foreign := range []string{"chunks/00/notes", "copies/00/" + strings.Repeat("f", 64), "snapshots/notes/x"} {
 		check(t, r.write(ctx, foreign, nil, ufs.Condition{}))
 	}
 
@@ -86,12 +84,12 @@ func testSweep(t *testing.T) {
 		}
 	}
 
-	for _, name := range []string{descriptorPath(kept), snapshot.ChunkPath(chunks[0].Ref().Digest)} {
+	for _, name := range []string{descriptorPath(kept.Name), snapshot.ChunkPath(chunks[0].Ref().Digest)} {
 		check(t, r.write(ctx, name, []byte("damaged"), ufs.Condition{}))
-		if n, err := r.Sweep(ctx, noRoots); n != 0 || !dfs.IsKind(err, dfs.Corrupted) {
+		if n, err := r.Sweep(ctx); n != 0 || !dfs.IsKind(err, dfs.Corrupted) {
 			t.Fatalf("with a damaged %s, Sweep = %d, %v", name, n, err)
 		}
-		check(t, r.PutDescriptor(ctx, kept))
+		check(t, cmp.Or(r.RemoveName(ctx, kept.Name), r.PutDescriptor(ctx, kept)))
 	}
 	wantVerified(testFiles-chunks[0].Len(), 1)
 
@@ -101,10 +99,30 @@ func testSweep(t *testing.T) {
 		}
 	}
 
-	if n, err := r.sweep(ctx, noRoots, testFiles/4); err != nil || int(n) != testFiles+len(garbage) {
+	if n, err := r.sweep(ctx, testFiles/4); err != nil || int(n) != testFiles+len(garbage) {
 		t.Errorf("sweep = %d, %v, want %d", n, err, testFiles+len(garbage))
 	}
 	wantVerified(testFiles, 0)
+}
+
+// TestNameIsUnique checks that a second snapshot can neither take a name nor free it.
+func TestNameIsUnique(t *testing.T) { testenv.Virtual(t, testNameIsUnique) }
+
+func testNameIsUnique(t *testing.T) {
+	r := newRepository()
+	ctx := t.Context()
+	first, _ := putSnapshot(t, r, "v1")
+	second := gproto.CloneOf(first)
+	second.Source.Id++
+	second.Created++
+
+	if err := r.PutDescriptor(ctx, second); !dfs.IsKind(err, dfs.AlreadyExists) {
+		t.Errorf("PutDescriptor = %v, want AlreadyExists", err)
+	}
+	check(t, cmp.Or(r.PutDescriptor(ctx, first), r.RemoveDescriptor(ctx, second)))
+	if got, err := r.Descriptor(ctx, "v1"); err != nil || !snapshot.Same(got, first) {
+		t.Errorf("Descriptor = %v, %v, want the first snapshot", got, err)
+	}
 }
 
 // TestLockGaps checks that a holder notices a gap, even if another executor has taken the lock

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"iter"
 	"regexp"
 	"slices"
 
@@ -27,17 +26,14 @@ const (
 	opSweep    = "prune"
 )
 
-// Roots yields manifests that must be kept even if they have no descriptor.
-type Roots = iter.Seq2[*proto.ManifestRef, error]
-
-// Sweep removes the chunks and copies that neither a descriptor nor roots refers to, and then the
+// Sweep removes the chunks and copies that no descriptor refers to, and then the
 // repository if it is empty. It returns their number. It removes nothing if a descriptor or
 // manifest is unreadable, and returns Conflict if a snapshot is being created.
-func (r *Repository) Sweep(ctx context.Context, roots Roots) (removed int64, err error) {
-	return r.sweep(ctx, roots, maxMarks)
+func (r *Repository) Sweep(ctx context.Context) (removed int64, err error) {
+	return r.sweep(ctx, maxMarks)
 }
 
-func (r *Repository) sweep(ctx context.Context, roots Roots, markLimit int) (int64, error) {
+func (r *Repository) sweep(ctx context.Context, markLimit int) (int64, error) {
 	if _, err := ufs.StatAs(ctx, r.Store, r.Dir, true); IsMissing(err) {
 		return 0, nil
 	} else if err != nil {
@@ -45,7 +41,7 @@ func (r *Repository) sweep(ctx context.Context, roots Roots, markLimit int) (int
 	}
 
 	s := &sweeper{
-		Repository: r, roots: roots, markLimit: markLimit,
+		Repository: r, markLimit: markLimit,
 		lock: r.newLock(sweepLock, r.Host.Rand().Uint64(), new(LockState)),
 	}
 	err := s.run(ctx)
@@ -68,7 +64,6 @@ func (r *Repository) removeIfEmpty(ctx context.Context, dir string) {
 // sweeper marks and sweeps a range of shards at a time.
 type sweeper struct {
 	*Repository
-	roots     Roots
 	lock      *Lock
 	markLimit int
 	removed   int64
@@ -124,15 +119,6 @@ func (s *sweeper) markAll(ctx context.Context) error {
 			return err
 		}
 		if err := s.markStored(ctx, stored); err != nil {
-			return err
-		}
-	}
-
-	for root, err := range s.roots {
-		if err == nil {
-			err = s.markChunks(ctx, root)
-		}
-		if err != nil {
 			return err
 		}
 	}
@@ -278,9 +264,10 @@ func (s *sweeper) removeEmptyDirectories(ctx context.Context) {
 		return
 	}
 
-	for _, dir := range []string{descriptorsDir, "chunks", "copies"} {
+	s.removeIfEmpty(ctx, s.path(descriptorsDir))
+	for _, dir := range []string{"chunks", "copies"} {
 		for e, err := range s.Store.List(ctx, s.path(dir), "") {
-			if err == nil && e.Dir && (dir == descriptorsDir || (!s.inUse && shardName.MatchString(e.Name))) {
+			if err == nil && e.Dir && !s.inUse && shardName.MatchString(e.Name) {
 				s.removeIfEmpty(ctx, s.path(dir+"/"+e.Name))
 			}
 		}

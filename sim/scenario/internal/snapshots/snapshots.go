@@ -51,6 +51,7 @@ type slot struct {
 	job        uint64
 	protection string
 	private    bool
+	elsewhere  bool // its repository is not in dataDir
 }
 
 // trial is the user.Script of one user.
@@ -151,6 +152,8 @@ func (t *trial) Step(ctx context.Context) error {
 	case t.Rand.IntN(20) == 0:
 		s.phase = removing
 		return t.submit(ctx, s, admin.SnapshotOptions{}.Job(job.RemoveSnapshot, t.dir, s.name))
+	case t.Rand.IntN(8) == 0:
+		return pick(t, t.createAsForeigner, t.createAsForeigner, t.removeAsForeigner)(ctx, s)
 	default:
 		return pick(t, t.read, t.read, t.list, t.diff, t.verify, t.free, t.pin, t.readAsGuest)(ctx, s)
 	}
@@ -214,7 +217,7 @@ func (t *trial) create(ctx context.Context, s *slot) error {
 
 	*s = slot{
 		DatasetSnapshot: t.model.BeginCreation(s.name), name: s.name, phase: creating, protection: "none",
-		private: *o.Mode == 0o400,
+		private: *o.Mode == 0o400, elsewhere: o.Repository != "",
 	}
 	if o.Copy {
 		s.protection = "copies"

@@ -22,15 +22,16 @@ const (
 )
 
 // earlierSnapshots returns the newest snapshots of the directory that have copies in the
-// repository. It ignores imported ones, because only this cluster's own manifests prove what a copy
-// contains.
+// repository. It ignores those imported from another directory's repository, whose writers could
+// pass anything off as a copy.
 func (c *creation) earlierSnapshots(ctx context.Context) (earlier []*proto.DatasetSnapshot, _ error) {
-	for s, err := range admin.For(c.Superuser).Snapshots(ctx, c.dir(), false) {
+	for s, err := range admin.For(c.Superuser).KnownSnapshots(ctx, c.dir(), false) {
 		if err != nil {
 			return nil, err
 		}
 
-		if s.Protection == c.Record.Protection && sameRepository(s.Source, c.source) && !s.Source.Imported {
+		trusted := !s.Source.Imported || snapshot.InOwnRepository(s)
+		if s.Protection == c.Record.Protection && sameRepository(s.Source, c.source) && trusted {
 			earlier = append(earlier, s)
 			slices.SortStableFunc(earlier, func(a, b *proto.DatasetSnapshot) int {
 				return cmp.Compare(b.Created, a.Created)

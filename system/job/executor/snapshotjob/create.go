@@ -76,6 +76,10 @@ func (c *creation) start(ctx context.Context) (err error) {
 		return err
 	}
 
+	if _, err := c.repo.Descriptor(ctx, c.Record.Name); err == nil { // Writing the descriptor decides.
+		return c.repo.ErrNameTaken(c.Record.Name)
+	}
+
 	place := dfs.Path(c.Record.Repository)
 	err = c.persistDirectory(ctx, place)
 	if err == nil {
@@ -226,6 +230,7 @@ func (c *creation) startOver(ctx context.Context) error {
 // describe writes the descriptor. If the lock has held until after that, nothing has been swept,
 // and nothing will be.
 func (c *creation) describe(ctx context.Context) error {
+	c.Record.Mode = *cmp.Or(c.Spec.Snapshot.Mode, &c.Record.Mode)
 	c.Phase = locking
 	if err := c.lock.Renew(ctx); err != nil || c.Lock.Lost {
 		return err
@@ -243,11 +248,14 @@ func (c *creation) describe(ctx context.Context) error {
 
 func (c *creation) publish(ctx context.Context) error {
 	// Without this check, a repeated step would bring back a snapshot that was removed meanwhile.
-	if _, err := c.repo.Descriptor(ctx, c.Record); err != nil {
+	stored, err := c.repo.Descriptor(ctx, c.Record.Name)
+	if err != nil {
 		return err
 	}
+	if !snapshot.Same(stored, c.Record) {
+		return c.repo.ErrNameTaken(c.Record.Name)
+	}
 
-	c.Record.Mode = *cmp.Or(c.Spec.Snapshot.Mode, &c.Record.Mode)
 	if err := jobclient.For(c.Client).AddSnapshot(ctx, c.Record); err != nil {
 		return err
 	}

@@ -3,7 +3,6 @@ package snapshotjob
 import (
 	"context"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/client/admin"
@@ -24,7 +23,7 @@ const (
 	leaseMargin = 500 * time.Millisecond
 )
 
-// remove removes a snapshot. It succeeds, with a warning, even if the store cannot be cleaned up.
+// remove removes a snapshot. It succeeds, with a warning, even if the repository cannot be swept.
 func (s *Step) remove(ctx context.Context) (err error) {
 	op := &proto.RemoveSnapshot{Path: string(s.dir()), Name: s.Spec.Snapshot.Name, Id: s.Spec.Snapshot.Source.GetId()}
 	switch s.Phase {
@@ -55,18 +54,27 @@ func (s *Step) forget(ctx context.Context, op *proto.RemoveSnapshot) error {
 	}
 
 	s.Phase = sweeping
-	if s.Record.Source.Imported {
-		s.Phase = finished
-	} else if err := s.removeDescriptor(ctx); err != nil {
-		s.Phase = finished
-		s.Warn(fmt.Sprintf("the repository still has the snapshot: the superuser can remove it with "+
-			"'forebay snapshot prune %s %s --digest %s' (%v)",
-			s.Record.Repository, s.Record.Name, repository.DigestText(s.Record.Source.Root.GetDigest()), err))
+	var kept error
+	if !snapshot.InOwnRepository(s.Record) && s.Record.Source.Imported {
+		s.Phase = finished // The repository may be someone else's.
+	} else {
+		kept = s.removeDescriptor(ctx)
+	}
+
+	// A sync brings an imported snapshot back as it was. Any other record has the only copy of the
+	// snapshot's access, so it stays.
+	if kept != nil && !s.Record.Source.Imported && snapshot.InOwnRepository(s.Record) {
+		return s.errorf(dfs.KindOf(kept), snapshot.Root(s.Record), "the store still has it: try again (%v)", kept)
 	}
 
 	op.Forget = true
-	if _, err := jobclient.For(s.Client).RemoveSnapshot(ctx, op); !repository.IsMissing(err) {
+	if _, err := jobclient.For(s.Client).RemoveSnapshot(ctx, op); err != nil && !repository.IsMissing(err) {
 		return err
+	}
+	if kept != nil {
+		return s.errorf(dfs.Conflict, snapshot.Root(s.Record),
+			"the store still has it: the superuser can run 'forebay snapshot prune %s %s' (%v)",
+			s.Record.Repository, s.Record.Name, kept)
 	}
 	return nil
 }
@@ -79,7 +87,11 @@ func (s *Step) removeDescriptor(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return repo.RemoveDescriptor(ctx, s.Record)
+	err = repo.RemoveDescriptor(ctx, s.Record)
+	if dfs.IsKind(err, dfs.Corrupted) {
+		return repo.RemoveName(ctx, s.Record.Name)
+	}
+	return err
 }
 
 func (s *Step) warnUnswept(err error) {
@@ -119,11 +131,12 @@ func (s *Step) cleanUp(ctx context.Context) error {
 // removeUnpublished removes the descriptor of the job's snapshot, unless that has a record.
 func (s *Step) removeUnpublished(ctx context.Context, repo *repository.Repository) error {
 	own := s.newRecord()
-	published, err := admin.For(s.Superuser).Snapshot(ctx, s.dir(), own.Name)
-	if repository.IsMissing(err) || (err == nil && published.Source.GetId() != own.Source.Id) {
-		return repo.RemoveDescriptor(ctx, own)
+	for record, err := range admin.For(s.Superuser).KnownSnapshots(ctx, s.dir(), false) {
+		if err != nil || record.Source.Id == own.Source.Id {
+			return err
+		}
 	}
-	return err
+	return repo.RemoveDescriptor(ctx, own)
 }
 
 // prune removes the stored snapshot that the job names, if any, and then sweeps the repository.
@@ -138,53 +151,29 @@ func (s *Step) prune(ctx context.Context) error {
 	return s.sweep(ctx, spec.Source)
 }
 
-// removeStored removes the descriptors that spec selects, except those of this cluster's snapshots.
-// If some are damaged, it removes only those.
+// removeStored removes the descriptor with the job's name, unless this cluster has that snapshot.
 func (s *Step) removeStored(ctx context.Context, spec *proto.SnapshotSpec) error {
 	repo, err := s.openRepository(ctx, spec.Source)
 	if err != nil {
 		return err
 	}
 
-	found, err := repo.Named(ctx, spec.Name, spec.Digest)
-	if err != nil {
+	stored, err := repo.Descriptor(ctx, spec.Name)
+	if dfs.IsKind(err, dfs.Corrupted) {
+		return repo.RemoveName(ctx, spec.Name)
+	} else if err != nil {
 		return err
 	}
 
-	if slices.ContainsFunc(found, isDamaged) {
-		found = slices.DeleteFunc(found, func(stored *proto.StoredSnapshot) bool { return !isDamaged(stored) })
-	} else {
-		found, err = s.withoutRecords(ctx, found)
+	for record, err := range admin.For(s.Superuser).KnownSnapshots(ctx, dfs.Root, true) {
 		if err != nil {
 			return err
 		}
-	}
-
-	if err := s.checkUnambiguous(found); err != nil {
-		return err
-	}
-
-	return repository.ForEach(ctx, s.Host, len(found), func(i int) error {
-		return repo.RemoveDescriptor(ctx, found[i].Snapshot)
-	})
-}
-
-// withoutRecords drops the snapshots that this cluster has. It returns Conflict if none remains.
-func (s *Step) withoutRecords(ctx context.Context, found []*proto.StoredSnapshot) ([]*proto.StoredSnapshot, error) {
-	for record, err := range admin.For(s.Superuser).Snapshots(ctx, dfs.Root, true) {
-		if err != nil {
-			return nil, err
-		}
-
-		found = slices.DeleteFunc(found, func(stored *proto.StoredSnapshot) bool {
-			return stored.Snapshot.Source.Id == record.Source.Id
-		})
-		if len(found) == 0 {
-			return nil, s.errorf(dfs.Conflict, snapshot.Root(record),
-				"the snapshot is in use: use 'forebay snapshot rm'")
+		if snapshot.Same(stored, record) {
+			return s.errorf(dfs.Conflict, snapshot.Root(record), "the snapshot is in use: use 'forebay snapshot rm'")
 		}
 	}
-	return found, nil
+	return repo.RemoveDescriptor(ctx, stored)
 }
 
 // sweep collects the garbage in the repository of source.
@@ -194,19 +183,7 @@ func (s *Step) sweep(ctx context.Context, source *proto.SnapshotSource) error {
 		return err
 	}
 
-	removed, err := repo.Sweep(ctx, func(yield func(*proto.ManifestRef, error) bool) {
-		for record, err := range admin.For(s.Superuser).Snapshots(ctx, dfs.Root, true) {
-			uses := sameRepository(record.GetSource(), source)
-			if !uses && record.GetSource().GetImported() { // It may come from another mount of this store.
-				_, absent := repo.Chunk(ctx, record.Source.Root)
-				uses = !repository.IsMissing(absent)
-			}
-			if (uses || err != nil) && !yield(record.GetSource().GetRoot(), err) {
-				return
-			}
-		}
-	})
-
+	removed, err := repo.Sweep(ctx)
 	s.Count(&proto.JobCounts{Removed: removed})
 	return err
 }

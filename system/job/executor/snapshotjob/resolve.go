@@ -150,6 +150,10 @@ func (c *creation) prepare(it *item) error {
 			"user %q may not read it: a snapshot's creator must be able to read every file", c.Owner.User)
 	default:
 		it.entry = entryOf(s)
+		if it.hasContent() && s.Persist == dfs.Persisted && s.Fingerprint == "" {
+			return c.errorf(dfs.UnsupportedFeature, s.Path, "its object has no ETag, so a snapshot could not detect "+
+				"a change: upload it through the store's API, instead of putting it into the server's directory")
+		}
 		return c.checkMount(it)
 	}
 	return nil
@@ -201,7 +205,7 @@ func (c *creation) protect(ctx context.Context, files []*item, earlier []*proto.
 	case proto.SnapshotProtection_SNAPSHOT_PROTECTION_COPIES:
 		return c.copyFiles(ctx, files, earlier)
 	}
-	return filter(files, func(it *item) bool { return it.entry.Fingerprint == "" }), nil
+	return nil, nil
 }
 
 // findVersions implements protect with object versions. An object that is unchanged but has no
@@ -223,7 +227,7 @@ func (c *creation) findVersions(ctx context.Context, files []*item) (stale []*it
 
 	var unchanged []*item
 	for i, it := range files {
-		if it.entry.Fingerprint != "" && it.object().Matches(current[i]) {
+		if it.object().Matches(current[i]) {
 			unchanged = append(unchanged, it)
 		} else {
 			stale = append(stale, it)

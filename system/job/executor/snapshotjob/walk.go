@@ -235,23 +235,6 @@ func (w *walker) checkDirectory(page *jobclient.Page) error {
 	return nil
 }
 
-// narrowAccess takes read permission from the snapshot's group, and from others, unless every one
-// of those users may read s.
 func narrowAccess(record *proto.DatasetSnapshot, s *dfs.FileStatus) {
-	need := uint32(0o4)
-	if s.IsDir() {
-		need = 0o5
-	}
-
-	mode := s.PlainMode()
-	owner := mode>>6&need == need || s.Owner == record.Owner
-	group := mode>>3&need == need
-	other := mode&need == need
-	switch {
-	case owner && group && other:
-	case owner && group && s.Group == record.Group:
-		record.Mode &= 0o440
-	default:
-		record.Mode &= 0o400
-	}
+	snapshot.NarrowAccess(record, s.IsDir(), ufs.Attributes{Mode: s.PlainMode(), Owner: s.Owner, Group: s.Group})
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -30,12 +29,10 @@ func (v *Validator) checkSnapshotJob(
 		return nil, err
 	}
 
-	interval := time.Duration(0)
-	if spec.Kind == job.RemoveSnapshot { // It must work while the store is down.
-		interval = dfs.SyncNever
+	dir, err := v.directory(ctx, spec.Paths[0], owner)
+	if err == nil && spec.Kind != job.PruneSnapshots {
+		err = v.syncSnapshots(ctx, spec.Kind, dir.Path, owner)
 	}
-
-	dir, err := v.directory(ctx, spec.Paths[0], owner, interval)
 	if err != nil {
 		return nil, dfs.Wrap(err, spec.Kind, spec.Paths[0])
 	}
@@ -43,7 +40,7 @@ func (v *Validator) checkSnapshotJob(
 
 	switch spec.Kind {
 	case job.RemoveSnapshot:
-		err = v.chooseRemoved(spec, dir.Path, owner)
+		err = v.chooseRemoved(spec, dir.Path)
 	case job.PruneSnapshots:
 		err = v.chooseRepository(spec, dir, owner)
 	default:
@@ -59,13 +56,11 @@ func checkSnapshotOptions(spec *proto.JobSpec, who dfs.Identity) error {
 	switch {
 	case op == job.CleanUpSnapshot:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "only the cluster starts it: use 'forebay snapshot prune'")
-	case named && (ufs.WhyUnmappable(s.Name) != "" || strings.EqualFold(s.Name, ufs.SnapshotRepository)):
+	case named && !snapshot.ValidName(s.Name):
 		return dfs.Errorf(dfs.InvalidArgument, op, "",
 			"%.300q cannot name a snapshot: want a file name such as v1", s.Name)
 	case s.GetMode()&^0o444 != 0:
 		return dfs.Errorf(dfs.InvalidArgument, op, "", "mode %04o: want only read permissions, as in 0440", s.GetMode())
-	case len(s.Digest) > 0 && !usesStored:
-		return dfs.Errorf(dfs.InvalidArgument, op, "", "a digest only selects among stored snapshots with one name")
 	case s.Superuser:
 	case usesStored || s.Owner != "":
 		return dfs.Errorf(dfs.PermissionDenied, op, "",
@@ -80,9 +75,7 @@ func checkSnapshotOptions(spec *proto.JobSpec, who dfs.Identity) error {
 }
 
 // directory returns the directory of an under store to which a path leads.
-func (v *Validator) directory(
-	ctx context.Context, text string, who *proto.Identity, interval time.Duration,
-) (*dfs.FileStatus, error) {
+func (v *Validator) directory(ctx context.Context, text string, who *proto.Identity) (*dfs.FileStatus, error) {
 	const op = "find directory"
 	p, err := dfs.ParsePath(text)
 	if err != nil {
@@ -90,7 +83,7 @@ func (v *Validator) directory(
 	}
 
 	for range maxUnloadedLinks {
-		s, failed := v.paths.Stat(ctx, string(p), who, interval) // It may load a link.
+		s, failed := v.paths.Stat(ctx, string(p), who, 0) // It may load a link.
 		to, err := v.paths.RealPath(ctx, p, who, true)
 		switch {
 		case err != nil:
@@ -117,16 +110,30 @@ func (v *Validator) checkPermission(who *proto.Identity, perm uint32, op string,
 	return err
 }
 
-// chooseRemoved fixes the snapshot's ID, so that a delayed job spares a successor with its name.
-func (v *Validator) chooseRemoved(spec *proto.JobSpec, dir dfs.Path, owner *proto.Identity) error {
-	if err := v.checkPermission(owner, 0, spec.Kind, dir); err != nil {
+// syncSnapshots brings the records of dir up to date, if the user may search it.
+func (v *Validator) syncSnapshots(ctx context.Context, op string, dir dfs.Path, who *proto.Identity) error {
+	if err := v.checkPermission(who, 0, op, dir); err != nil {
 		return err
 	}
 
+	// A repository that the servers may not read does not keep them from using another.
+	if err := v.stores.SyncSnapshots(ctx, dir, ""); !dfs.IsKind(err, dfs.PermissionDenied) {
+		return err
+	}
+	return nil
+}
+
+// chooseRemoved fixes the snapshot's ID, so that a delayed job spares a successor with its name.
+func (v *Validator) chooseRemoved(spec *proto.JobSpec, dir dfs.Path) error {
 	record := v.State.DatasetSnapshots().Get(dir, spec.Snapshot.Name)
 	if record == nil {
 		return namespace.ErrNoSnapshot(spec.Kind, dir, spec.Snapshot.Name)
 	}
+	if mount, _ := v.State.Mounts().Resolve(dir); mount != nil && mount.ReadOnly && snapshot.InOwnRepository(record) {
+		return dfs.Errorf(dfs.ReadOnly, spec.Kind, string(snapshot.Root(record)),
+			"the mount at %s is read-only", mount.Path)
+	}
+
 	spec.Snapshot.Source.Id = record.Source.Id
 	return nil
 }
@@ -163,7 +170,7 @@ func (v *Validator) checkNewSnapshot(
 	}
 
 	if s.Repository != "" {
-		dir, err = v.directory(ctx, s.Repository, owner, 0)
+		dir, err = v.directory(ctx, s.Repository, owner)
 		if err != nil {
 			return err
 		}
@@ -192,18 +199,6 @@ func (v *Validator) chooseRepository(spec *proto.JobSpec, dir *dfs.FileStatus, o
 	return err
 }
 
-// repositoryIn returns the repository of a directory, or NotFound if that has no under store.
-func (v *Validator) repositoryIn(ctx context.Context, dir dfs.Path) (*repository.Repository, error) {
-	at, err := v.stores.Locate(ctx, dir)
-	if err != nil {
-		return nil, err
-	}
-	if at.Store == nil {
-		return nil, dfs.Errorf(dfs.NotFound, "open repository", string(dir), "no under store is mounted there")
-	}
-	return &repository.Repository{Host: v.Host, Store: at.Store, Dir: ufs.Join(at.Rel, ufs.SnapshotRepository)}, nil
-}
-
 // storedPage is the number of descriptors that one call of StoredSnapshots reads.
 const storedPage = 50
 
@@ -215,11 +210,11 @@ func (v *Validator) StoredSnapshots(
 		return nil, dfs.Errorf(dfs.PermissionDenied, "list stored dataset snapshots", r.Path, "only the superuser may")
 	}
 
-	dir, err := v.directory(ctx, r.Path, r.Identity, 0)
+	dir, err := v.directory(ctx, r.Path, r.Identity)
 	if err != nil {
 		return nil, err
 	}
-	repo, err := v.repositoryIn(ctx, dir.Path)
+	repo, err := v.stores.Repository(ctx, dir.Path)
 	if err != nil {
 		return nil, err
 	}
@@ -232,7 +227,7 @@ func (v *Validator) StoredSnapshots(
 
 		page.Snapshots = append(page.Snapshots, s)
 		if len(page.Snapshots) == storedPage {
-			page.Next = repository.Key(s.Snapshot)
+			page.Next = s.Snapshot.Name
 			break
 		}
 	}
@@ -280,19 +275,23 @@ func (v *Validator) SnapshotProblems(ctx context.Context, jobs *Service, healthy
 }
 
 func (v *Validator) checkStored(ctx context.Context, s *proto.DatasetSnapshot) error {
-	repo, err := v.repositoryIn(ctx, dfs.Path(s.Repository))
+	repo, err := v.stores.Repository(ctx, dfs.Path(s.Repository))
 	if err != nil {
 		return err
 	}
-	if _, err := repo.Chunk(ctx, s.Source.Root); err != nil {
+
+	stored, err := repo.Descriptor(ctx, s.Name)
+	removed := repository.IsMissing(err) || (err == nil && !snapshot.Same(stored, s))
+	switch {
+	case removed && snapshot.InOwnRepository(s): // The next sync forgets it.
+		return nil
+	case removed:
+		return dfs.Errorf(dfs.NotFound, "find", s.Name, "the repository no longer has its descriptor")
+	case err != nil:
 		return err
 	}
 
-	if s.Source.Imported { // Its descriptor has the creator's ID.
-		_, err = repo.Named(ctx, s.Name, s.Source.Root.Digest)
-	} else {
-		_, err = repo.Descriptor(ctx, s)
-	}
+	_, err = repo.Chunk(ctx, s.Source.Root)
 	return err
 }
 

@@ -32,6 +32,9 @@ type Query struct {
 	Path     dfs.Path
 	Children bool          // the read is a listing of Path
 	Interval time.Duration // may be dfs.SyncAuto or dfs.SyncNever
+	// Snapshots means that Path is a repository of dataset snapshots, or a name in one. No listing
+	// covers those.
+	Snapshots bool
 }
 
 // Target returns the smallest sync that answers q.
@@ -112,6 +115,12 @@ func (t *Times) Validity(q Query) Validity {
 	best := bestValidity{
 		now: t.h.Now(), moved: t.movedLocked(q.Path),
 		interval: mount.IntervalFor(q.Interval), grows: q.Interval == dfs.SyncAuto,
+	}
+
+	if q.Snapshots {
+		at := t.entries.Get(q.Path)
+		best.add(listingTime{began: at, unchangedSince: at})
+		return best.Validity
 	}
 
 	dir := q.Path

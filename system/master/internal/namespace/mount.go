@@ -157,7 +157,7 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 				below[0].Path)
 		}
 
-		if err := e.snapshots.CheckMovable(what, p); err != nil {
+		if err := e.snapshots.CheckUnmountable(p); err != nil {
 			return err
 		}
 
@@ -167,6 +167,10 @@ func (e *Evaluator) Unmount(ctx context.Context, r Request, p dfs.Path) (Outcome
 		}
 		if err != nil {
 			return err
+		}
+
+		for _, s := range e.snapshots.List(p, true, "") {
+			t.deleteSnapshot(s)
 		}
 
 		t.deleteRecord(inodestore.TableMount, idKey(uint64(m.ID)))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	protobuf "google.golang.org/protobuf/proto"
 
@@ -17,7 +18,7 @@ import (
 
 // Limits on the number of dataset snapshots, whose records every master keeps in memory.
 const (
-	maxSnapshots             = 16_384
+	MaxSnapshots             = 16_384
 	maxSnapshotsPerUser      = 2048 // except for those that the superuser adds
 	maxSnapshotsPerDirectory = 1024
 )
@@ -87,6 +88,20 @@ func (t *txn) putSnapshot(s *proto.DatasetSnapshot) {
 	}
 }
 
+func (t *txn) deleteSnapshot(s *proto.DatasetSnapshot) {
+	t.deleteRecord(inodestore.TableSnapshot, []byte(directoryKey(s)))
+	e := t.e
+	t.then(func() {
+		if len(s.Pinned) > 0 {
+			e.stalePins.Store(true)
+		}
+
+		e.mu.Lock()
+		defer e.mu.Unlock()
+		delete(e.lastGrants, s.Source.Id)
+	})
+}
+
 // CheckSnapshot validates the fields of a new record.
 func CheckSnapshot(s *proto.DatasetSnapshot) error {
 	if s.GetSource().GetId() == 0 || !manifest.ValidRef(s.Source.Root) || s.Removing || len(s.Pinned) > 0 {
@@ -129,9 +144,39 @@ func (e *Evaluator) AddSnapshot(ctx context.Context, r Request, s *proto.Dataset
 		}
 
 		t.putSnapshot(s)
-		return cmp.Or(e.checkSnapshotCreator(&r, s), e.checkSnapshotSource(s), e.checkSnapshotName(s),
-			e.checkSnapshotCount(&r, s))
+		if err := cmp.Or(e.checkSnapshotCreator(&r, s), e.checkSnapshotSource(s)); err != nil {
+			return err
+		}
+		if old != nil && !old.Removing && old.Source.Imported && !s.Source.Imported && snapshot.Same(old, s) {
+			return nil // A sync has found the descriptor first.
+		}
+		return cmp.Or(e.checkSnapshotName(s), e.checkSnapshotCount(&r, s))
 	})
+}
+
+// SyncSnapshots forgets the snapshots in gone, and adds records for those in found, as far as the
+// limits allow. lock is on the virtual directory of all of them.
+func (e *Evaluator) SyncSnapshots(ctx context.Context, lock *PathLock, gone, found []*proto.DatasetSnapshot) error {
+	var last *Proposal
+	for _, s := range slices.Concat(gone, found) {
+		p, err := e.do(ctx, *rootRequest(lock), lock.paths, func(t *txn) error {
+			old := e.snapshots.Get(dfs.Path(s.Directory), s.Name)
+			switch {
+			case slices.Contains(found, s):
+				if old == nil && CheckSnapshot(s) == nil && e.checkSnapshotCount(rootRequest(lock), s) == nil {
+					t.putSnapshot(s)
+				}
+			case old != nil && old.Source.Id == s.Source.Id && !old.Removing:
+				t.deleteSnapshot(old)
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		last = p
+	}
+	return last.Wait(ctx)
 }
 
 func (e *Evaluator) checkSnapshotCreator(r *Request, s *proto.DatasetSnapshot) error {
@@ -228,8 +273,8 @@ func (e *Evaluator) checkSnapshotCount(r *Request, s *proto.DatasetSnapshot) err
 		return full("directory", maxSnapshotsPerDirectory)
 	case owned >= maxSnapshotsPerUser && !r.super():
 		return full("user", maxSnapshotsPerUser)
-	case len(e.snapshots.All()) >= maxSnapshots:
-		return full("cluster", maxSnapshots)
+	case len(e.snapshots.All()) >= MaxSnapshots:
+		return full("cluster", MaxSnapshots)
 	}
 	return nil
 }
@@ -322,12 +367,7 @@ func (t *txn) forgetSnapshot(s *proto.DatasetSnapshot) error {
 			snapshot.Lease)
 	}
 
-	t.deleteRecord(inodestore.TableSnapshot, []byte(directoryKey(s)))
-	t.then(func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		delete(e.lastGrants, s.Source.Id)
-	})
+	t.deleteSnapshot(s)
 	return nil
 }
 

@@ -200,6 +200,17 @@ func (t *SnapshotTable) CheckMovable(op string, dirs ...dfs.Path) error {
 	return nil
 }
 
+// CheckUnmountable returns NotEmpty if a snapshot needs the under-store mount at p, and would not
+// come back with it.
+func (t *SnapshotTable) CheckUnmountable(p dfs.Path) error {
+	for _, s := range slices.Concat(t.byDirectory.scan(treePrefix(p), ""), t.byRepository.scan(treePrefix(p), "")) {
+		if !snapshot.InOwnRepository(s) {
+			return snapshot.ErrDepends("unmount", p, s)
+		}
+	}
+	return nil
+}
+
 // checkWritable returns ReadOnly for a virtual path. Other paths below a virtual directory are
 // writable only if there is also a real directory.
 func (t *SnapshotTable) checkWritable(inodes tree, op string, paths ...dfs.Path) error {

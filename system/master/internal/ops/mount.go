@@ -300,7 +300,7 @@ func unmount(
 	}
 
 	// Check first, so that a refused unmount makes no other operation fail.
-	err := cmp.Or(c.State.DatasetSnapshots().CheckMovable("unmount", p), checkNothingLost(ctx, c, p, op))
+	err := cmp.Or(c.State.DatasetSnapshots().CheckUnmountable(p), checkNothingLost(ctx, c, p, op))
 	if err != nil {
 		return nil, err
 	}

@@ -90,7 +90,9 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 
 	v.reveals = coherence.Read{Path: op.Path}
 	n, err := v.state.Status(v.reader, v.req, p)
-	v.checkFreshness(p, n, err, statusFreshness(op))
+	if !op.OnlyKnown {
+		v.checkFreshness(p, n, err, statusFreshness(op))
+	}
 
 	// Block locations cannot be leased, because they are not in the inode.
 	leases := v.mayLease(op.StreamId, op.Path, p) && !op.Locations && !op.SyncOverride

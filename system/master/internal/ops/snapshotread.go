@@ -3,6 +3,8 @@ package ops
 import (
 	"cmp"
 	"slices"
+	"strings"
+	"time"
 
 	protobuf "google.golang.org/protobuf/proto"
 
@@ -16,9 +18,10 @@ import (
 	"github.com/forebay/forebay/system/snapshot"
 )
 
-// This file serves reads of dataset snapshots, and of the virtual directory DIR/.snapshot. They use
-// the namespace as it is, and get no cache lease. Only a listing of the virtual directory asks the
-// under store, which may have a real directory with that name.
+// This file serves reads of dataset snapshots, and of the virtual directory DIR/.snapshot. They get
+// no cache lease. The repository in DIR is read for each listing and each unknown name. A known
+// snapshot is confirmed in the background, once per sync interval, so its readers never wait for
+// the store. The store may also have a real directory DIR/.snapshot.
 
 const (
 	opOpenSnapshot  = "open dataset snapshot"
@@ -31,9 +34,9 @@ const (
 
 // serve runs the handler of the read op, unless its path is virtual.
 func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
-	table := v.state.DatasetSnapshots()
 	text := cmp.Or(snapshot.PathOf(op), op.GetListLocks().GetPath())
-	if !table.MayConcern(text) || op.GetGetStatus().GetInode() != 0 {
+	get := op.GetGetStatus()
+	if !strings.Contains(text, snapshot.DirName) || get.GetInode() != 0 {
 		return s.read(v, op)
 	}
 
@@ -42,13 +45,56 @@ func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
 		return nil, err
 	}
 
+	table := v.state.DatasetSnapshots()
 	if record := table.Containing(p); record != nil {
+		v.refreshSnapshot(record)
 		return v.grant(record, op, p)
 	}
-	if table.IsVirtualDirectory(p) {
+
+	virtual := table.IsVirtualDirectory(p)
+	dir, name, near := snapshot.Locate(p)
+	neverSyncs := get.GetOnlyKnown() || (get.GetSyncOverride() && dfs.NeverSyncs(time.Duration(get.SyncInterval)))
+	answered := virtual && (get != nil || op.GetListStatus().GetStartAfter() != "")
+	if near && !neverSyncs && !answered && v.needsSnapshots(dir, name) {
+		return &proto.Result{}, nil
+	}
+
+	if virtual {
 		return v.readVirtualDirectory(op, p)
 	}
 	return s.read(v, op)
+}
+
+// needsSnapshots sets v.sync, and reports true, unless the repository in dir has just been read. The
+// read is then repeated, even if the store fails. name is that of one snapshot, or empty.
+func (v *view) needsSnapshots(dir dfs.Path, name string) bool {
+	mount, _ := v.state.Mounts().Resolve(dir)
+	if mount == nil || (name != "" && !snapshot.ValidName(name)) {
+		return false
+	}
+
+	q := understore.SnapshotQuery(mount, dir, name)
+	_, err := namespace.Directory(v.reader, v.req, dir, namespace.PermSearch, opListSnapshots)
+	if slices.Contains(v.synced, q) || (err != nil && !understore.IsAbsent(err)) {
+		return false
+	}
+
+	v.sync = &syncRequest{Revalidation: understore.Revalidation{Query: q}, mount: mount, optional: true, repeats: true}
+	return true
+}
+
+// refreshSnapshot has the leader confirm that the store still has s, if that is due.
+func (v *view) refreshSnapshot(s *proto.DatasetSnapshot) {
+	mount, _ := v.state.Mounts().Resolve(dfs.Path(s.Directory))
+	if v.leader == nil || mount == nil || !snapshot.InOwnRepository(s) {
+		return
+	}
+
+	q := understore.SnapshotQuery(mount, dfs.Path(s.Directory), s.Name)
+	q.Interval = max(mount.Interval(), snapshot.Lease)
+	if mount.Interval() >= 0 && v.leader.Stores.Syncer.Validity(q).Due() {
+		v.expiring = &q
+	}
 }
 
 // grant answers a read of the path p in s.
@@ -215,6 +261,12 @@ func listSnapshots(v *view, op *proto.ListSnapshots) (*proto.Result, error) {
 	if op.Name != "" {
 		perm = namespace.PermSearch
 	}
+	if !op.OnlyKnown && op.StartAfter == "" && v.needsSnapshots(p, op.Name) {
+		// An error is better than an empty list that may be wrong.
+		v.sync.optional = len(v.state.DatasetSnapshots().Of(p)) > 0
+		return &proto.Result{}, nil
+	}
+
 	if _, err := namespace.Directory(v.reader, v.req, p, perm, opListSnapshots); err != nil {
 		v.checkFreshness(p, nil, err, freshness{})
 		return nil, err

@@ -73,7 +73,7 @@ func (x *Executor) recordOf(r namespace.Request, op *proto.Operation) []*proto.D
 	case *proto.RemoveSnapshot:
 		s = x.State.DatasetSnapshots().Get(dfs.Path(cleaned(m.Path)), m.Name)
 	case *proto.SetSnapshotAccess:
-		list := &proto.ListSnapshots{Path: m.Path, Name: m.Name}
+		list := &proto.ListSnapshots{Path: m.Path, Name: m.Name, OnlyKnown: true}
 		return x.readNow(r, &proto.Operation{Kind: &proto.Operation_ListSnapshots{ListSnapshots: list}}).Snapshots
 	}
 

@@ -75,7 +75,9 @@ type syncRequest struct {
 	limit    time.Duration // if positive, how long the operation waits for an optional sync
 	// directory is set for the sync of one known entry. It is that entry, or else its parent.
 	directory dfs.Path
-	linked    bool // the operation has met a symbolic link, and may need further syncs
+	// repeats means that the operation must be run again even if the sync fails, and may then need
+	// further syncs. That is so if it has met a symbolic link, or looks for a dataset snapshot.
+	repeats bool
 }
 
 // checkFreshness applies the rule of freshness to the result of looking up p, which is n or err. It
@@ -140,7 +142,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	// A request for an interval of 0 fails during an outage, because its caller is about to act on
 	// what the store has now. So does a miss in a mount with that interval.
 	strict := interval == 0 && (f.override || understore.IsAbsent(err))
-	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict, linked: v.linked}
+	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict, repeats: v.linked}
 
 	// A store that is only slow or busy is no reason to serve stale metadata. The exception is a
 	// directory with the default interval that is too large to list while its reader waits.
@@ -316,7 +318,7 @@ func (x *Executor) readSynced(
 		if err != nil {
 			return errorResult(err)
 		}
-		if !synced && !want.linked {
+		if !synced && !want.repeats {
 			return known
 		}
 
@@ -334,7 +336,7 @@ func (x *Executor) readSynced(
 			v.synced = done
 			known = v.read(op)
 			pending = x.Coherence.Pending(r, v.reveals)
-			if !v.linked && !want.linked {
+			if !v.linked && !want.repeats {
 				v.sync = nil
 			}
 			want = v.sync

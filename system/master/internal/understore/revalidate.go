@@ -25,6 +25,10 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 		return nil
 	}
 
+	if r.Snapshots {
+		return m.revalidateSnapshots(ctx, r.Query)
+	}
+
 	m.Syncer.RecallTimes(r.Path)
 	m.syncAncestors(ctx, r.Query, mount)
 	if r.Interval != 0 && !m.isAnswered(r.Query) {
@@ -92,6 +96,11 @@ func (m *Manager) RefreshAhead(q metasync.Query) {
 	}
 
 	m.inBackground(mount, q.Target(), func(ctx context.Context) {
+		if q.Snapshots {
+			_ = m.revalidateSnapshots(ctx, q) // The next read tries again.
+			return
+		}
+
 		m.syncAncestors(ctx, q, mount)
 		if !m.Syncer.Validity(q).Expiring() || m.listingFor(ctx, q, mount) != nil {
 			return

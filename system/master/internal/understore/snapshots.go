@@ -1,0 +1,283 @@
+package understore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/metasync"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
+	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/snapshot/repository"
+	"github.com/forebay/forebay/system/ufs"
+)
+
+// maxExamined is the number of known entries whose permissions are examined for a snapshot that
+// another cluster has created. With more, only the superuser may read it at first.
+const maxExamined = 4 << 20
+
+var errUncertain = errors.New("the permissions of some entries are not known")
+
+// Repository returns the snapshot repository of a directory, or NotFound if that has no store.
+func (m *Manager) Repository(ctx context.Context, dir dfs.Path) (*repository.Repository, error) {
+	at, err := m.Locate(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if at.Store == nil {
+		return nil, dfs.Errorf(dfs.NotFound, "open repository", string(dir), "no under store is mounted there")
+	}
+	return &repository.Repository{Host: m.Host, Store: at.Store, Dir: ufs.Join(at.Rel, ufs.SnapshotRepository)}, nil
+}
+
+// SnapshotQuery returns the query that SyncSnapshots answers.
+func SnapshotQuery(mount *mounttable.Mount, dir dfs.Path, name string) metasync.Query {
+	q := metasync.Query{Path: dir.Join(ufs.SnapshotRepository), Interval: mount.SyncInterval, Snapshots: true}
+	if name != "" {
+		q.Path = q.Path.Join(name)
+	}
+	return q
+}
+
+// revalidateSnapshots answers a query that SnapshotQuery has returned.
+func (m *Manager) revalidateSnapshots(ctx context.Context, q metasync.Query) error {
+	if q.Path.Name() == ufs.SnapshotRepository {
+		return m.SyncSnapshots(ctx, q.Path.Parent(), "")
+	}
+	return m.SyncSnapshots(ctx, q.Path.Parent().Parent(), q.Path.Name())
+}
+
+// SyncSnapshots makes the records of the dataset snapshots of dir agree with its own repository. If
+// name is not empty, it syncs only that snapshot, with one request.
+func (m *Manager) SyncSnapshots(ctx context.Context, dir dfs.Path, name string) error {
+	mount, _ := m.State.Mounts().Resolve(dir)
+	if mount == nil {
+		return nil
+	}
+
+	if err := m.LoadIfUnknown(ctx, dir); err != nil {
+		return err
+	}
+	if n, _, _, _ := m.State.Peek(dir); n == nil || !n.IsDir() {
+		return nil
+	}
+
+	// The lock keeps a creation from publishing its record meanwhile, and dir in its place.
+	lock, err := m.Evaluator.LockForSync(ctx, dir.Join(snapshot.DirName))
+	if err != nil {
+		return err
+	}
+	defer lock.Unlock()
+
+	began := m.Host.Now()
+	if err := m.syncSnapshotsLocked(ctx, lock, dir, name); err != nil {
+		return dfs.Wrap(err, "look for dataset snapshots in", string(dir))
+	}
+	m.Syncer.MarkSynced(SnapshotQuery(mount, dir, name).Target(), began)
+	return nil
+}
+
+func (m *Manager) syncSnapshotsLocked(ctx context.Context, lock *namespace.PathLock, dir dfs.Path, name string) error {
+	if err := m.Evaluator.AwaitApplied(ctx); err != nil {
+		return err
+	}
+
+	repo, err := m.Repository(ctx, dir)
+	if err != nil {
+		return err
+	}
+
+	known := m.State.DatasetSnapshots().Of(dir) // A removal may end while the store is being read.
+	stored, err := readDescriptors(ctx, repo, name)
+	if err != nil {
+		return err
+	}
+
+	var gone []*proto.DatasetSnapshot
+	taken := map[string]bool{}
+	for _, s := range known {
+		if (name == "" || s.Name == name) && isGone(s, stored) {
+			gone = append(gone, s)
+		} else {
+			taken[s.Name] = true
+		}
+	}
+
+	var found []*proto.DatasetSnapshot
+	for _, s := range stored {
+		if s.Damage == "" && s.Snapshot.Directory == "" && !taken[s.Snapshot.Name] {
+			found = append(found, s.Snapshot)
+		}
+	}
+
+	if len(gone)+len(found) == 0 {
+		return nil
+	}
+	if _, err := repo.Store.Stat(ctx, ""); err != nil { // Its disk may not be mounted.
+		return err
+	}
+	if err := m.makeRecords(ctx, repo, dir, found); err != nil {
+		return err
+	}
+	return m.Evaluator.SyncSnapshots(ctx, lock, gone, found)
+}
+
+// forgetIfRefused forgets s if the store's credentials may not read its descriptor.
+func (m *Manager) forgetIfRefused(ctx context.Context, s *proto.DatasetSnapshot) error {
+	repo, err := m.Repository(ctx, dfs.Path(s.Repository))
+	if err != nil {
+		return err
+	}
+	if _, err := repo.Stored(ctx, s.Name); !dfs.IsKind(err, dfs.PermissionDenied) {
+		return err
+	}
+
+	lock, err := m.Evaluator.LockForSync(ctx, snapshot.Root(s).Parent())
+	if err != nil {
+		return err
+	}
+	defer lock.Unlock()
+	return m.Evaluator.SyncSnapshots(ctx, lock, []*proto.DatasetSnapshot{s}, nil)
+}
+
+// readDescriptors returns the descriptor with a name, or all if that is empty.
+func readDescriptors(
+	ctx context.Context, repo *repository.Repository, name string,
+) (all []*proto.StoredSnapshot, _ error) {
+	if name != "" {
+		s, err := repo.Stored(ctx, name)
+		if s == nil {
+			return nil, err
+		}
+		return []*proto.StoredSnapshot{s}, nil
+	}
+
+	for s, err := range repo.Descriptors(ctx, "") {
+		if err != nil {
+			return nil, err
+		}
+		if len(all) == namespace.MaxSnapshots {
+			return nil, dfs.Errorf(dfs.NoSpace, "list", repo.Dir,
+				"it has over %d descriptors: remove some in the store", namespace.MaxSnapshots)
+		}
+		all = append(all, s)
+	}
+	return all, nil
+}
+
+// isGone reports whether another cluster has removed s, given the descriptors in its directory.
+func isGone(s *proto.DatasetSnapshot, stored []*proto.StoredSnapshot) bool {
+	if s.Removing || !snapshot.InOwnRepository(s) {
+		return false
+	}
+
+	for _, d := range stored {
+		if d.Snapshot.Name == s.Name {
+			return d.Damage == "" && !snapshot.Same(d.Snapshot, s)
+		}
+	}
+	return true
+}
+
+// makeRecords turns descriptors from the repository in dir into records. A manifest can name any
+// object below dir, so a descriptor's access counts only as far as this cluster can confirm it.
+func (m *Manager) makeRecords(
+	ctx context.Context, repo *repository.Repository, dir dfs.Path, found []*proto.DatasetSnapshot,
+) error {
+	mount, rel := m.State.Mounts().Resolve(dir)
+	var readers *proto.DatasetSnapshot
+	for _, s := range found {
+		var err error
+		if mount.POSIX {
+			err = m.limitByAuthor(ctx, repo, s)
+		} else {
+			if readers == nil {
+				readers, err = m.readersOf(ctx, mount, dir)
+			}
+			m.limitToReaders(s, readers)
+		}
+
+		if err != nil {
+			return err
+		}
+
+		s.Directory, s.Repository = string(dir), string(dir)
+		s.Source = &proto.SnapshotSource{
+			Id: m.Host.Rand().Uint64() | 1, Root: s.Source.Root, Imported: true,
+			DataMount: uint64(mount.ID), DataDir: rel, RepositoryMount: uint64(mount.ID), RepositoryDir: repo.Dir,
+		}
+	}
+	return nil
+}
+
+// limitByAuthor leaves a snapshot in a file system to the superuser, unless the superuser has
+// written its descriptor, as the servers of another cluster do.
+func (m *Manager) limitByAuthor(ctx context.Context, repo *repository.Repository, s *proto.DatasetSnapshot) error {
+	trusted, err := repo.WrittenBySuperuser(ctx, s, m.Superuser)
+	if !trusted {
+		s.Owner = m.superuserName()
+		s.Mode = 0o400
+	}
+	return err
+}
+
+// limitToReaders gives a snapshot in a bucket to those whom both its creator and readers admit.
+func (m *Manager) limitToReaders(s, readers *proto.DatasetSnapshot) {
+	public := s.Mode == 0o444
+	if public || s.Owner == readers.Owner {
+		s.Owner = readers.Owner
+	} else {
+		s.Owner = m.superuserName()
+	}
+
+	if !public && s.Group != readers.Group {
+		s.Mode &= 0o400
+	}
+	s.Group = readers.Group
+	s.Mode &= readers.Mode
+}
+
+// readersOf returns an owner, a group and a mode that admit only users who may read all files below
+// the directory p of a bucket, including those that the namespace has not loaded.
+func (m *Manager) readersOf(ctx context.Context, mount *mounttable.Mount, p dfs.Path) (*proto.DatasetSnapshot, error) {
+	readers := &proto.DatasetSnapshot{Owner: m.superuserName(), Mode: 0o444}
+	narrow := func(n *inodestore.Inode) {
+		a := namespace.PlainAttributes(n)
+		alone := &proto.DatasetSnapshot{Mode: 0o444}
+		snapshot.NarrowAccess(alone, n.IsDir(), a)
+		if a.Owner != readers.Owner && alone.Mode != 0o444 {
+			readers.Owner = m.superuserName()
+		}
+		snapshot.NarrowAccess(readers, n.IsDir(), a)
+	}
+
+	examined := 0
+	err := m.Walk(ctx, p, func(at dfs.Path, n *inodestore.Inode) error {
+		examined++
+		if examined > maxExamined || n.Expected != "" { // A private object may be there, and not loaded.
+			return errUncertain
+		}
+		if at == p {
+			readers.Owner, readers.Group = n.Owner, n.Group
+		}
+
+		if n.Type != dfs.TypeSymlink {
+			narrow(n)
+		}
+		if n.IsDir() {
+			narrow(namespace.Discovered(mount, n, ufs.Entry{}))
+			narrow(namespace.Discovered(mount, n, ufs.Entry{Dir: true}))
+		}
+		return nil
+	})
+	if errors.Is(err, errUncertain) {
+		return &proto.DatasetSnapshot{Owner: m.superuserName(), Group: readers.Group, Mode: 0o400}, nil
+	}
+	return readers, err
+}
+
+func (m *Manager) superuserName() string { return cmp.Or(m.Superuser, "root") }
