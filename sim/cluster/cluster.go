@@ -353,7 +353,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		return err
 	}
 
-	w, err := worker.New(context.Background(), wiring.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
+	settings := wiring.ConfigureWorker(&c.cfg.Settings.Worker, worker.Config{
 		Host: n, Dir: "worker", Address: server.Addr(), Masters: c.Addresses(), Logger: c.log(n),
 		OpenUFS:    func(_ context.Context, m *proto.Mount) (ufs.Store, error) { return c.openStore(n, m.Uri), nil },
 		Inventory:  c.inventory(i),
@@ -361,7 +361,10 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		ReadRemote: wiring.ReadRemote(peers),
 		Resolve:    hostclient.SnapshotResolver(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
-	}))
+	})
+	settings.Fetch.ReadLive = wiring.ReadLive(n, peers)
+
+	w, err := worker.New(context.Background(), settings)
 	if err != nil {
 		return err
 	}

@@ -132,6 +132,7 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 		PositionInterval: positionInterval,
 	})
 
+	settings.Fetch.ReadLive = wiring.ReadLive(w.h, w.client)
 	makeAbsolute(settings.Tiers)
 	w.worker, err = worker.New(context.Background(), settings)
 	if err != nil {

@@ -79,3 +79,15 @@ func (c *Client) Mount(ctx context.Context, id dfs.MountID) (*pb.Mount, error) {
 	}
 	return nil, dfs.Errorf(dfs.NotFound, op, "", "mount %d is not in the mount table: it was unmounted", id)
 }
+
+// CachedStatus returns the status of p with its CachedBytes. It asks no under store, and returns
+// NotFound for a file that the namespace has not loaded.
+func (c *Client) CachedStatus(ctx context.Context, p dfs.Path) (*dfs.FileStatus, error) {
+	get := &pb.GetStatus{Path: string(p), OnlyKnown: true, Locations: true}
+	op := &pb.Operation{NoFollow: true, Kind: &pb.Operation_GetStatus{GetStatus: get}}
+	result, err := c.view.Read(ctx, op, session.Batched)
+	if err != nil {
+		return nil, dfs.Wrap(err, "stat", string(p))
+	}
+	return session.StatusOf(result, "stat", p)
+}

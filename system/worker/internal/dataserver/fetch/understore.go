@@ -1,6 +1,7 @@
 package fetch
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
@@ -69,6 +71,10 @@ func staleError(m *proto.FileRef, format string, args ...any) error {
 // open starts a ranged read and checks the object's fingerprint against the reference. The caller
 // must close the result.
 func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int64) (io.ReadCloser, error) {
+	if data := f.readLive(ctx, m, offset, length); data != nil {
+		return io.NopCloser(bytes.NewReader(data)), nil
+	}
+
 	store, err := f.c.Mount(ctx, dfs.MountID(m.MountId))
 	if err != nil {
 		return nil, dfs.Wrap(err, "fetch", m.UfsPath)
@@ -94,6 +100,16 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 		return &endChecker{ReadCloser: body, file: m, left: length}, nil
 	}
 	return body, nil
+}
+
+// readLive returns a range from the cached data of the live file, or nil. That helps only a
+// snapshot that another cluster has created, because any other has the live file's cache key.
+func (f *Fetcher) readLive(ctx context.Context, m *proto.FileRef, offset, length int64) []byte {
+	foreign := m.Snapshot != nil && dfs.InodeID(m.Inode) >= snapshot.FirstDerivedID && !ufs.InRepository(m.UfsPath)
+	if !foreign || f.c.ReadLive == nil || length > f.c.MaxRunBytes {
+		return nil
+	}
+	return f.c.ReadLive(ctx, m, offset, length)
 }
 
 // openRecorded opens the object version that m names, if any, or else the current object.

@@ -1,0 +1,88 @@
+package wiring
+
+import (
+	"context"
+	"io"
+	"path"
+	"sync/atomic"
+	"time"
+
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/jobclient"
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
+)
+
+const (
+	// liveTimeout limits a read of a live file's cached data, which only saves a request to a store.
+	liveTimeout = 2 * time.Second
+	// livePause is how long no such read is tried after a timeout. Snapshots work without masters.
+	livePause = 30 * time.Second
+)
+
+// liveFiles reads the content of files in dataset snapshots from the live files' cached data.
+type liveFiles struct {
+	h           host.Host
+	c           *client.Client
+	pausedUntil atomic.Int64 // Unix time in nanoseconds
+}
+
+// ReadLive returns an implementation of fetch.Config.ReadLive. c is as for ReadRemote.
+func ReadLive(
+	h host.Host, c *client.Client,
+) func(ctx context.Context, ref *proto.FileRef, offset, length int64) []byte {
+	return (&liveFiles{h: h, c: c}).read
+}
+
+func (l *liveFiles) read(ctx context.Context, ref *proto.FileRef, offset, length int64) []byte {
+	left := time.Unix(0, l.pausedUntil.Load()).Sub(l.h.Now())
+	if left > 0 && left <= livePause { // The clock may have been set back.
+		return nil
+	}
+
+	limited, cancel := l.h.WithTimeout(ctx, liveTimeout)
+	defer cancel()
+
+	data := l.readCached(limited, ref, offset, length)
+	if limited.Err() != nil && ctx.Err() == nil {
+		l.pausedUntil.Store(l.h.Now().Add(livePause).UnixNano())
+	}
+	return data
+}
+
+func (l *liveFiles) readCached(ctx context.Context, ref *proto.FileRef, offset, length int64) []byte {
+	p, err := dfs.ParsePath(ref.Snapshot.Path)
+	dir, name, _ := snapshot.Locate(p)
+	if err != nil || name == "" {
+		return nil
+	}
+
+	// The path is not signed, so it only leads to a candidate.
+	below := dir.Join(snapshot.DirName).Join(name).Relative(p)
+	s, err := jobclient.For(l.c).CachedStatus(ctx, dfs.Path(path.Join(string(dir), below)))
+	if err != nil || s.Persist != dfs.Persisted || !s.Completed || s.CachedBytes < s.Length {
+		return nil
+	}
+
+	sameObject := uint64(s.MountID) == ref.MountId && s.UfsPath == ref.UfsPath
+	if !sameObject || s.Fingerprint != ref.Fingerprint || s.Length != ref.Length {
+		return nil
+	}
+
+	body, err := ReadRemote(l.c)(ctx, &proto.FileRef{
+		Inode: uint64(s.File().Inode), Version: s.File().Version, Length: s.Length, BlockSize: s.BlockSize,
+		MountId: ref.MountId, UfsPath: ref.UfsPath,
+	}, offset, length)
+	if err != nil {
+		return nil
+	}
+	defer func() { _ = body.Close() }()
+
+	data := make([]byte, length)
+	if _, err := io.ReadFull(body, data); err != nil {
+		return nil
+	}
+	return data
+}
