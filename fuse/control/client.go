@@ -152,7 +152,8 @@ func (d *Daemon) open(ctx context.Context, request string) (_ net.Conn, _ *json.
 
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer func() {
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			_ = conn.Close()
 		}
 	}()

@@ -52,6 +52,9 @@ func (fs *FS) FillAttr(n *inode.Node, s *dfs.FileStatus, out *fuse.Attr) {
 
 	out.Uid = fs.Callers.UID(s.Owner)
 	out.Gid = fs.Callers.GID(s.Group)
+	if fs.Inodes.IsVirtual(n) && !s.Unreadable {
+		fs.admitChanges(out)
+	}
 }
 
 // FileType returns the S_IFMT bits for s.

@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"context"
+	"os"
 	"syscall"
 	"time"
 
@@ -31,6 +32,19 @@ const (
 	// kernel can repeat a failed page fault many times, and each would ask the under store.
 	lossMemory = time.Second
 )
+
+// admitChanges adjusts the attributes of a node in a dataset snapshot, so that the kernel passes
+// its owner's changes on. They then fail with EROFS, on which programs such as LMDB fall back to
+// reading, instead of with EACCES. If a mount has only one user, that user appears as the owner.
+func (fs *FS) admitChanges(out *fuse.Attr) {
+	out.Mode |= syscall.S_IWUSR
+	if !fs.AllowOther {
+		out.Mode |= (out.Mode & 0o050 << 3) | (out.Mode & 0o005 << 6)
+		out.Uid = ownUID
+	}
+}
+
+var ownUID = uint32(os.Geteuid())
 
 // snapshotOf returns the ID of the dataset snapshot that has s, or 0.
 func snapshotOf(s *dfs.FileStatus) uint64 {
