@@ -12,7 +12,6 @@ import (
 	"net/http/httputil"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -687,34 +686,4 @@ func TestUpNeedsNoDir(t *testing.T) {
 
 	m := newMachine(t, ordinaryUser)
 	m.start(fmt.Sprint("forebay up --port ", port), m.dir+"/.local/share/forebay/cluster")
-}
-
-// TestMountStoredSnapshot creates dataset snapshots through one FUSE mount, and opens them in
-// others that cannot write to the bucket.
-func TestMountStoredSnapshot(t *testing.T) {
-	t.Parallel()
-	b := newBucket(t, "set/a", "first", "kept/note", "")
-	m := newMachine(t, ordinaryUser).with(b.variables()...)
-	m.ok("mkdir live mnt; forebay mount s3://data live --background --cache-dir cache")
-
-	const master = ` -m $(grep -oh '127[.][0-9.]*:[0-9]*' cache/*/mount.json)`
-	created := m.ok("forebay snapshot create /set v1 --copy-to /kept" + master)
-	digest := regexp.MustCompile(`sha256:\w{64}`).FindString(created)
-	b.put("set/a", "second")
-	m.ok("forebay snapshot create /set v2" + master)
-
-	b.refuseWrites.Store(true)
-	const mount = "forebay mount s3://data/set mnt --background --snapshot "
-	const read, from = " && cat mnt/a && ! test -w mnt && fusermount3 -u mnt", " --manifest-from s3://data/kept"
-	m.fails(mount+"v1", "--manifest-from")
-	m.fails(mount+"''", "want the name")
-	m.ok(mount+"v2"+read, "second")
-	m.ok(mount+"v1"+from+read, "first", digest)
-	m.ok(mount+digest+from+read, "first")
-
-	b.refuseWrites.Store(false)
-	m.ok("forebay snapshot rm /set v1" + master + " && forebay snapshot create /set v1 --copy-to /kept" + master)
-	m.ok(mount+"v1"+from+read, "second")
-	m.ok("fusermount3 -u live")
-	m.awaitNothingLeft()
 }

@@ -45,8 +45,10 @@ func testSnapshotCommands(t *testing.T) {
 
 		{line: "snapshot ls AT/copies --stored", has: "sha256:"},
 		{line: "--user eve snapshot ls AT/copies --stored", code: exitPermission, has: "NAME", errs: "superuser"},
-		{line: "--user eve snapshot import AT/elsewhere kept", code: exitPermission, errs: "superuser"},
-		{line: "snapshot import AT/elsewhere kept", code: exitNotFound, errs: "--stored"},
+		{line: "--user eve snapshot import AT/elsewhere kept --from AT/copies", code: exitPermission, errs: "superuser"},
+		{line: "snapshot import AT/elsewhere kept --from AT/d", code: exitNotFound, errs: "--stored"},
+		{line: "snapshot create AT/elsewhere kept --copy-to AT/copies", code: exitExists, errs: "with this name"},
+		{line: "fs ls AT/copies/.snapshot/kept", code: exitNotFound, errs: "not found"},
 		{line: "snapshot import AT/elsewhere kept --from AT/copies", has: "(imported)"},
 		{line: "--user eve fs cat AT/elsewhere/.snapshot/kept/a", code: exitPermission, errs: "eve"},
 		{line: "snapshot chmod AT/elsewhere kept --owner eve"},

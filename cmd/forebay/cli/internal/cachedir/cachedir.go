@@ -79,9 +79,13 @@ type Record struct {
 	Outage  string `json:"outage,omitempty"`
 	Offline bool   `json:"offline,omitempty"`
 
-	// Snapshot and Digest describe the dataset snapshot that is mounted, if any.
+	// Source is the URI of what is mounted: Store, or a dataset snapshot in it.
+	Source string `json:"source"`
+	// Snapshot is the root of the FUSE mount in the namespace, if that is in a dataset snapshot.
 	Snapshot dfs.Path `json:"snapshot,omitempty"`
 	Digest   string   `json:"digest,omitempty"`
+	// PrivateSnapshot means that other users may use the FUSE mount, but not read the snapshot.
+	PrivateSnapshot bool `json:"privateSnapshot,omitempty"`
 	// PublicRepository is like Public, for another store that has the snapshot's manifest.
 	PublicRepository bool `json:"publicRepository,omitempty"`
 }
@@ -141,6 +145,25 @@ func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
 // Exists reports whether the store of r has a directory that some credentials have validated.
 func Exists(r Request) bool {
 	return slices.ContainsFunc(list(r.Root), func(d *Dir) bool { return d.isFor(r) && d.Record.Principal != "" })
+}
+
+// Covering returns the URI of the store that has the fullest free cache for the files of r.Store,
+// which is that store or one above it. The cache must have the given Record.Options. If r.Resuming,
+// it is the one that the FUSE mount had. Covering returns "" if there is none.
+func Covering(r Request, options string) string {
+	best := Record{UsedBytes: -1}
+	for _, d := range list(r.Root) {
+		covers := strings.HasPrefix(r.Store+"/", d.Record.Store+"/") && d.Record.Options == options
+		switch {
+		case !covers:
+		case r.Resuming && d.isUnfinishedAt(r.MountPoint):
+			return d.Record.Store
+		case r.Resuming, d.inUse && isMounted(d.Record.MountPoint):
+		case d.Record.UsedBytes > best.UsedBytes:
+			best = d.Record
+		}
+	}
+	return best.Store
 }
 
 func (d *Dir) isFor(r Request) bool { return strings.HasPrefix(filepath.Base(d.Path), namePrefix(r)) }

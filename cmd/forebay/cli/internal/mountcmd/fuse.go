@@ -78,7 +78,7 @@ return or the application is terminated. With --soft, they time out instead.
 const fuseMountExample = `  forebay mount s3://bucket/prefix ~/data
   forebay mount s3://bucket ~/data --background --read-only --sync never -O profile=research
   forebay mount /nfs/datasets ~/data --cache-dir /ssd/cache --cache-size 500GiB
-  forebay mount s3://bucket/imagenet ~/data --snapshot v1
+  forebay mount s3://bucket/imagenet/.snapshot/v1 ~/data
 
   # The namespace of a cluster
   forebay mount /mnt/forebay

@@ -25,6 +25,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/metrics"
+	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -34,8 +35,7 @@ type storeFlags struct {
 	cacheSize    string
 	cacheDir     string
 	syncInterval time.Duration
-	snapshot     string
-	manifestFrom string
+	snapshot     standalone.Snapshot
 
 	// These fields are set by parse.
 	uri        string // "" for a FUSE mount of a cluster
@@ -52,9 +52,9 @@ func (s *storeFlags) register(cmd *cobra.Command) {
 	f.StringVar(&s.cacheDir, "cache-dir", "",
 		"`directory` for the caches of stores (default forebay in $XDG_CACHE_HOME or ~/.cache)")
 	f.StringVar(&s.cacheSize, "cache-size", "", "`size` of the cache of STORE (default half of the free disk space)")
-	f.StringVar(&s.snapshot, "snapshot", "", "mount the dataset snapshot of STORE with this `name` or sha256: digest")
-	f.StringVar(&s.manifestFrom, "manifest-from", "",
-		"with --snapshot, the `URI` of the directory that --manifest-to or --copy-to has named")
+	f.StringVar(&s.snapshot.Name, "snapshot", "", "mount the dataset snapshot of STORE with this `name` or sha256: digest")
+	f.StringVar(&s.snapshot.RepositoryURI, "manifest-from", "",
+		"for a dataset snapshot, the `URI` of the directory that --manifest-to or --copy-to has named")
 }
 
 // parse checks that the flags suit the operands, and completes s.
@@ -71,7 +71,7 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	if err := cmdline.CheckStoreURI(args[0]); err != nil {
 		return err
 	}
-	if err := s.checkSnapshot(cmd, len(args) > 1); err != nil {
+	if err := s.parseSnapshot(cmd, args); err != nil {
 		return err
 	}
 
@@ -82,7 +82,6 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 			"option", "sync", "cache-dir", "cache-size")
 	}
 
-	s.uri = args[0]
 	if s.uri == "" {
 		return dfs.Errorf(dfs.InvalidArgument, "mount", "", "STORE is empty: give a URI such as s3://bucket")
 	}
@@ -108,20 +107,33 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	return refuse("it applies only to a cluster, so remove either it or STORE", "root", "master", "certs", "user")
 }
 
-// checkSnapshot checks the flags for a dataset snapshot. An empty name, as from an unset variable,
-// must not select the live files.
-func (s *storeFlags) checkSnapshot(cmd *cobra.Command, hasStore bool) error {
+// parseSnapshot sets s.uri, and the dataset snapshot that STORE or a flag selects. An empty name, as
+// from an unset variable, must not select the live files.
+func (s *storeFlags) parseSnapshot(cmd *cobra.Command, args []string) error {
 	const op, flag = "parse flags", "--snapshot"
-	switch {
-	case !cmd.Flags().Changed("snapshot") && s.manifestFrom == "":
-		return nil
-	case !hasStore:
+	named := cmd.Flags().Changed("snapshot")
+	if len(args) == 1 && (named || s.snapshot.RepositoryURI != "") {
 		return dfs.Errorf(dfs.InvalidArgument, op, flag,
 			"it needs a STORE: in a cluster, use --root DIR/.snapshot/NAME")
-	case s.snapshot == "":
+	} else if len(args) == 1 {
+		return nil
+	}
+
+	uri, inURI, err := standalone.SplitSnapshotURI(args[0])
+	if err != nil {
+		return err
+	}
+	if named && inURI.Name != "" {
+		return dfs.Errorf(dfs.InvalidArgument, op, flag, "STORE names a dataset snapshot already: remove one of them")
+	}
+
+	s.uri = uri
+	s.snapshot.Name = cmp.Or(s.snapshot.Name, inURI.Name)
+	s.snapshot.Below = inURI.Below
+	if s.snapshot.Name == "" && (named || s.snapshot.RepositoryURI != "") {
 		return dfs.Errorf(dfs.InvalidArgument, op, flag, "want the name or the digest of a dataset snapshot")
 	}
-	return cmdline.CheckStoreURI(s.manifestFrom)
+	return cmdline.CheckStoreURI(s.snapshot.RepositoryURI)
 }
 
 // cacheRoot returns the absolute path of the directory that holds all caches.
@@ -154,7 +166,7 @@ func mountStoreInBackground(ctx context.Context, con *console.Console, child sup
 
 	if dir := cachedir.Find(root, realPath(child.MountPoint)); dir != nil {
 		describe(con, dir)
-		con.Printf("%s is mounted at %s\n", dir.Record.Store, child.MountPoint)
+		con.Printf("%s is mounted at %s\n", dir.Record.Source, child.MountPoint)
 	}
 	return nil
 }
@@ -195,12 +207,12 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	d.cacheDir = store.Dir.Path
 	o := &d.options
 	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
-	o.ReadOnly = o.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Offline || store.Dir.Record.Commit != ""
+	o.ReadOnly = cfg.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Offline || store.Dir.Record.Commit != ""
 	if store.Dir.Record.Commit != "" {
 		o.Profile = cmp.Or(o.Profile, fuse.Dataset)
 	}
 
-	o.Source = cmp.Or(o.Source, store.Dir.Record.Store)
+	o.Source = cmp.Or(o.Source, store.Dir.Record.Source)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
 	o.YieldDiskSpace = store.YieldDiskSpace
 	store.SetLocalCheck(func() []string { return fuse.StagingProblems(o.StagingDir) })
@@ -216,7 +228,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 		describe(d.con, store.Dir)
 	}
 
-	err = d.serve(ctx, store.Dir.Record.Store, store.Wait)
+	err = d.serve(ctx, store.Dir.Record.Source, store.Wait)
 	d.dialer.Close()
 	if err != nil {
 		_ = store.Close() // Report the first error.
@@ -237,8 +249,8 @@ func (d *daemon) standaloneConfig(loaded *config.Config, s storeFlags) (cfg stan
 	cfg = standalone.Config{
 		URI: s.uri, Options: s.options, SyncInterval: s.syncInterval, CapacityBytes: s.cacheBytes,
 		MountPoint: realPath(d.point), Resuming: d.options.Supervisor.Resuming(), AllowOther: d.options.AllowOther,
-		ReadOnly: d.options.ReadOnly || d.options.Profile == fuse.Dataset,
-		Snapshot: s.snapshot, RepositoryURI: s.manifestFrom,
+		ReadOnly: d.options.ReadOnly || d.options.Profile == fuse.Dataset || s.snapshot.Name != "",
+		Snapshot: s.snapshot,
 	}
 
 	if writeType, _ := dfs.ParseWriteType(loaded.Client.WriteType); writeType == dfs.WriteMustCache {
@@ -274,8 +286,11 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if r.Commit != "" {
 		con.Printf("Commit: %s\n", r.Commit)
 	}
-	if r.Snapshot != "" {
-		con.Printf("Dataset snapshot: %q, %s\n", r.Snapshot.Name(), r.Digest)
+	if _, name, _ := snapshot.Locate(r.Snapshot); r.Digest != "" {
+		con.Printf("Dataset snapshot: %q, %s\n", name, r.Digest)
+	}
+	if r.PrivateSnapshot {
+		con.Printf("Other users may not read it, unless you run 'forebay snapshot chmod' in a mount of %s.\n", r.Store)
 	}
 
 	con.Printf("Cache: %s of %s used, in %s\n",

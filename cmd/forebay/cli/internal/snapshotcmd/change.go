@@ -11,31 +11,21 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
 	pb "github.com/forebay/forebay/system/proto"
-	"github.com/forebay/forebay/system/snapshot/repository"
 )
 
 // jobFlags are the flags of the commands that submit a job.
 type jobFlags struct {
 	admin.SnapshotOptions
-	copyTo             dfs.Path
-	mode, digest, rate string
-	detach             bool
+	mode, rate string
+	detach     bool
 }
 
-const digestUsage = "choose among stored snapshots with the same name by this `sha256:HEX`"
-
 func (f *jobFlags) parse() (err error) {
-	f.Copy = f.copyTo != ""
-	f.Repository = cmp.Or(f.copyTo, f.Repository)
 	f.MaxRate, err = cmdline.SizeFlag(f.rate)
-	if err == nil && f.digest != "" {
-		f.Digest, err = repository.ParseDigest(f.digest)
-	}
 	if err == nil && f.mode != "" {
 		f.Mode, err = parseMode(f.mode)
 	}
@@ -50,17 +40,22 @@ func parseMode(text string) (*uint32, error) {
 	return new(uint32(mode)), nil
 }
 
-// submits makes cmd submit a job and wait for it.
-func (s commands) submits(cmd *cobra.Command, kind string) *jobFlags {
+// submits makes cmd submit a job and wait for it. repositoryFlags name the job's repository.
+func (s commands) submits(cmd *cobra.Command, kind string, repositoryFlags ...string) *jobFlags {
 	f := new(jobFlags)
 	cmd.Flags().BoolVar(&f.detach, "detach", false, "print the job's ID instead of waiting for it")
 
-	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, name []string) error {
+	s.onDirectory(cmd, func(ctx context.Context, t *target) error {
 		if err := f.parse(); err != nil {
 			return err
 		}
+		if err := t.needsCluster(kind); err != nil && kind == job.ImportSnapshot {
+			return err
+		}
 
-		j, err := admin.For(c).SubmitJob(ctx, f.Job(kind, dir, cmp.Or(name...)))
+		f.Repository = t.repository
+		f.Copy = cmd.Flags().Changed("copy-to")
+		j, err := admin.For(t.client).SubmitJob(ctx, f.Job(kind, t.dir, cmp.Or(t.names...)))
 		if err != nil {
 			return err
 		}
@@ -68,16 +63,24 @@ func (s commands) submits(cmd *cobra.Command, kind string) *jobFlags {
 			return jobcmd.PrintSubmitted(s.con, j)
 		}
 
-		j, err = jobcmd.Await(ctx, s.con, s.h, c, j.Id)
-		if err != nil {
+		j, err = jobcmd.Await(ctx, s.con, s.h, t.client, j.Id)
+		if ctx.Err() != nil && t.temporary != nil { // The job ends with this process.
+			return dfs.Errorf(dfs.Canceled, kind, string(t.dir), "it may be unfinished: run the command again")
+		} else if err != nil {
 			return err
 		}
-		return s.printOutcome(j)
-	})
+		return s.printOutcome(t, j)
+	}, repositoryFlags...)
 	return f
 }
 
-func (s commands) printOutcome(j *pb.Job) error {
+func (s commands) printOutcome(t *target, j *pb.Job) error {
+	if t.temporary != nil {
+		for i, text := range j.Problems {
+			j.Problems[i] = t.temporary.WithURIs(text)
+		}
+	}
+
 	for _, text := range j.Problems {
 		fmt.Fprintf(s.con.Err, "warning: %s\n", console.Escape(text))
 	}
@@ -86,7 +89,7 @@ func (s commands) printOutcome(j *pb.Job) error {
 	}
 
 	if info := admin.DescribeSnapshotJob(j); info != nil {
-		return s.printSnapshot(info)
+		return s.printSnapshot(t.translate(info))
 	}
 	if s.con.AsJSON() {
 		return s.con.PrintJSON(admin.DescribeJob(j))
@@ -105,24 +108,26 @@ func (s commands) create() *cobra.Command {
 		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(0),
 		Long: `Create DIR/.snapshot/NAME, and print the digest that identifies it. You must own DIR or be able to write
 to it. You must also be able to read every file, and to write to the directory that gets the repository.
-The work is a job, which continues after Ctrl-C.
+With a path, the work is a job, which continues after Ctrl-C. NAME must be new in the repository.
 
 No data is copied by default. In a bucket with versioning, the snapshot names object versions, and so
 survives overwrites and deletions. In other stores, reading a changed file fails. --copy-to prevents
-that, by copying the files that the earlier snapshots of DIR in that place lack.
+that, by copying the files that the earlier snapshots of DIR in that place lack. That place can be DIR.
+If it is another, other clusters need 'forebay snapshot import', and other commands --manifest-from.
 
 Unpersisted files are persisted first. Creation is not atomic: each file is one complete version that
 existed meanwhile, and a file that is added, removed or renamed meanwhile may be missing. Special
 files, new files that are still being written, and directories named .snapshot are left out.`,
-		Example: `  forebay snapshot create /data/imagenet v1
-  forebay snapshot create /read-only/laion v1 --manifest-to /manifests
+		Example: `  forebay snapshot create s3://bucket/imagenet v1
+  forebay snapshot create ~/data v1 --copy-to ~/data
+  forebay snapshot create s3://public/laion v1 --manifest-to s3://bucket/manifests
   forebay snapshot create /nfs/corpus 2027-01 --copy-to /archive --mode 440 --group research`,
 	}
 
-	o := s.submits(cmd, job.CreateSnapshot)
+	o := s.submits(cmd, job.CreateSnapshot, "manifest-to", "copy-to")
 	f := cmd.Flags()
-	s.directoryFlag(cmd, &o.Repository, "manifest-to", "keep the manifest in this `directory` instead of DIR")
-	s.directoryFlag(cmd, &o.copyTo, "copy-to", "keep the manifest and copies of the files in this `directory`")
+	s.directoryFlag(cmd, "manifest-to", "keep the manifest in this `directory` instead of DIR")
+	s.directoryFlag(cmd, "copy-to", "keep the manifest and copies of the files in this `directory`")
 	cmd.MarkFlagsMutuallyExclusive("manifest-to", "copy-to")
 	f.StringVar(&o.mode, "mode", "", "octal `mode`, such as 440 (default: no wider than the most private file)")
 	f.StringVar(&o.Group, "group", "", "the snapshot's `group` (default: that of DIR)")
@@ -134,22 +139,21 @@ files, new files that are still being written, and directories named .snapshot a
 
 func (s commands) importStored() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "import DIR NAME", Short: "Open a dataset snapshot that another cluster has created",
+		Use: "import DIR NAME --from REPOSITORY", Short: "Open a dataset snapshot that is stored outside its directory",
 		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(0),
-		Long: `Make a snapshot from a repository appear at DIR/.snapshot/NAME. DIR must be the directory of which it was
-created, but may be mounted at another path. The command reads a few small objects and writes none.
-'forebay snapshot ls --stored' shows what a repository has.
+		Long: `Make a snapshot that was created with --manifest-to or --copy-to appear at DIR/.snapshot/NAME in this
+cluster. Other snapshots appear by themselves. DIR must be the directory of which it was created, but may
+be mounted at another path. 'forebay snapshot ls --stored' shows what a repository has.
 
-Only the superuser may import, because a manifest can name any object below DIR. Give --digest to be
-sure that the manifest is the one that you expect.`,
-		Example: `  forebay snapshot import /data/imagenet v1 --mode 444
-  forebay snapshot import /public/laion v1 --from /home/ann --owner ann --digest $DIGEST`,
+The command reads a few small objects and writes none. Only the superuser may import, because a manifest
+can name any object below DIR.`,
+		Example: "  forebay snapshot import /public/laion v1 --from /home/ann --owner ann",
 	}
 
-	o := s.submits(cmd, job.ImportSnapshot)
+	o := s.submits(cmd, job.ImportSnapshot, "from")
 	f := cmd.Flags()
-	s.directoryFlag(cmd, &o.Repository, "from", "the `directory` that was given to --manifest-to or --copy-to")
-	f.StringVar(&o.digest, "digest", "", digestUsage)
+	s.directoryFlag(cmd, "from", "the `directory` that was given to --manifest-to or --copy-to")
+	_ = cmd.MarkFlagRequired("from") // The flag exists.
 	f.StringVar(&o.Owner, "owner", "", "the `user` that owns the snapshot (default: you)")
 	f.StringVar(&o.Group, "group", "", "the snapshot's `group` (default: that of DIR)")
 	f.StringVar(&o.mode, "mode", "400", "the snapshot's octal `mode`")
@@ -164,9 +168,9 @@ func (s commands) remove() *cobra.Command {
 objects and their versions are never removed. The command waits ten seconds for the readers' leases,
 and can be repeated if it was interrupted. You must own the snapshot or DIR.
 
-Other clusters that have imported the snapshot lose it too. Removing an imported snapshot leaves its
-repository unchanged.`,
-		Example: "  forebay snapshot rm /data/imagenet v1",
+All mounts and clusters lose the snapshot. The exception is one from 'forebay snapshot import', which
+only this cluster forgets.`,
+		Example: "  forebay snapshot rm s3://bucket/imagenet v1",
 	}
 
 	s.submits(cmd, job.RemoveSnapshot)
@@ -180,13 +184,13 @@ func (s commands) prune() *cobra.Command {
 		Long: `Remove what no snapshot uses from the repository in DIR. 'forebay snapshot rm' does that too, so you
 need this command only after a canceled creation, or if a warning asks for it.
 
-With NAME, which only the superuser may give, first remove a stored snapshot that this cluster does not
-own: one that was removed during an outage of the store, or whose cluster no longer exists.`,
+With NAME, which only the superuser may give, first remove that snapshot from the repository. That is for
+one whose descriptor is damaged, and for one of another directory, which --manifest-to or --copy-to has
+put there.`,
 		Example: "  forebay snapshot prune /archive\n  forebay snapshot prune /archive v1",
 	}
 
-	o := s.submits(cmd, job.PruneSnapshots)
-	cmd.Flags().StringVar(&o.digest, "digest", "", digestUsage)
+	s.submits(cmd, job.PruneSnapshots)
 	return cmd
 }
 
@@ -194,15 +198,20 @@ func (s commands) chmod() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "chmod DIR NAME [MODE]", Short: "Change who may read a dataset snapshot",
 		Args: cobra.RangeArgs(2, 3), ValidArgsFunction: s.complete(1),
-		Long: `Change the mode, group or owner of a dataset snapshot. They apply to all of its files, whatever the
-permissions of the originals. A user who loses access can keep using a token for up to an hour.`,
+		Long: `Change the mode, group or owner of a dataset snapshot in one cluster. They apply to all of its files,
+whatever the permissions of the originals. A user who loses access can use a token for up to an hour.`,
 		Example: "  forebay snapshot chmod /data/imagenet v1 440 --group research",
 	}
 
 	owner := cmd.Flags().String("owner", "", "give the snapshot to this `user`; only the superuser may")
 	group := cmd.Flags().String("group", "", "the snapshot's new `group`")
-	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, args []string) (err error) {
-		op := &pb.SetSnapshotAccess{Path: string(dir), Name: args[0]}
+	s.onDirectory(cmd, func(ctx context.Context, t *target) (err error) {
+		if err := t.needsCluster("change dataset snapshot"); err != nil {
+			return err
+		}
+
+		args := t.names
+		op := &pb.SetSnapshotAccess{Path: string(t.dir), Name: args[0]}
 		if *owner != "" {
 			op.Owner = owner
 		}
@@ -218,7 +227,7 @@ permissions of the originals. A user who loses access can keep using a token for
 		if err != nil {
 			return err
 		}
-		return admin.For(c).SetSnapshotAccess(ctx, op)
+		return admin.For(t.client).SetSnapshotAccess(ctx, op)
 	})
 	return cmd
 }

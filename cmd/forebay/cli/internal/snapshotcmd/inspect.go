@@ -12,7 +12,6 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -20,23 +19,24 @@ import (
 func (s commands) list() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "ls [DIR]", Short: "List dataset snapshots", Args: cobra.MaximumNArgs(1), ValidArgsFunction: s.complete(0),
-		Long: `List the dataset snapshots of DIR and of the directories below it. With --stored, list those that can be
-imported from the repository in DIR, with the path that each directory had in the creating cluster.`,
-		Example: "  forebay snapshot ls\n  forebay snapshot ls /data/imagenet --stored",
+		Long: `List the dataset snapshots of DIR, and those of the directories below it that the mount or cluster has
+seen. With --stored, list all that the repository in DIR has, including those of other directories and
+damaged ones.`,
+		Example: "  forebay snapshot ls s3://bucket/imagenet\n  forebay snapshot ls /manifests --stored",
 	}
 
 	stored := cmd.Flags().Bool("stored", false, "list the repository in DIR; only the superuser may")
-	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, _ []string) error {
+	s.onDirectory(cmd, func(ctx context.Context, t *target) error {
 		if *stored {
-			return s.listStored(ctx, c, dir)
+			return s.listStored(ctx, t)
 		}
 
 		all := []*admin.SnapshotInfo{} // The masters limit their number.
-		for record, err := range admin.For(c).Snapshots(ctx, dir, true) {
+		for record, err := range admin.For(t.client).Snapshots(ctx, t.dir, true) {
 			if err != nil {
 				return err
 			}
-			all = append(all, admin.DescribeSnapshot(record))
+			all = append(all, t.describe(record))
 		}
 		return s.printTable(all)
 	})
@@ -65,13 +65,13 @@ func stateOf(i *admin.SnapshotInfo) string {
 	switch {
 	case i.Removing:
 		return "removing"
-	case i.Imported:
+	case i.Imported && i.Repository != i.Directory:
 		return "imported"
 	}
 	return "ready"
 }
 
-func (s commands) listStored(ctx context.Context, c *client.Client, dir dfs.Path) error {
+func (s commands) listStored(ctx context.Context, t *target) error {
 	const columns = "%-16v  %-20v  %-9v  %-71v  %v\n"
 	out := s.con.NewListing()
 	defer out.End()
@@ -80,13 +80,14 @@ func (s commands) listStored(ctx context.Context, c *client.Client, dir dfs.Path
 		s.con.Printf(columns, "NAME", "CREATED", "FILES", "DIGEST", "DIRECTORY")
 	}
 
-	for stored, err := range admin.For(c).StoredSnapshots(ctx, dir) {
+	for stored, err := range admin.For(t.client).StoredSnapshots(ctx, t.dir) {
 		if err != nil {
 			return err
 		}
 
 		i := admin.DescribeSnapshot(stored.Snapshot)
 		i.Damage = stored.Damage
+		i.Directory = t.asGiven(cmp.Or(i.Directory, string(t.dir)))
 		if err := out.Add(i, func(w io.Writer) {
 			fmt.Fprintf(w, columns, console.Escape(i.Name), i.Created.Format(time.RFC3339), i.Files,
 				cmp.Or(i.Digest, console.Escape(i.Damage)), console.Escape(i.Directory))
@@ -97,19 +98,25 @@ func (s commands) listStored(ctx context.Context, c *client.Client, dir dfs.Path
 	return nil
 }
 
+// reads makes cmd call do, with a flag for snapshots that are stored outside their directory.
+func (s commands) reads(cmd *cobra.Command, do func(context.Context, *target) error) *cobra.Command {
+	cmd.Flags().String("manifest-from", "", "if DIR is a URI, the `URI` that --manifest-to or --copy-to has named")
+	s.onDirectory(cmd, do, "manifest-from")
+	return cmd
+}
+
 func (s commands) show() *cobra.Command {
-	return &cobra.Command{
+	return s.reads(&cobra.Command{
 		Use: "show DIR NAME", Short: "Show the digest, totals and protection of a dataset snapshot",
 		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(1),
-		Example: "  forebay snapshot show /data/imagenet v1 --json | jq -r .digest",
-		RunE: s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, names []string) error {
-			record, err := admin.For(c).Snapshot(ctx, dir, names[0])
-			if err != nil {
-				return err
-			}
-			return s.printSnapshot(admin.DescribeSnapshot(record))
-		}),
-	}
+		Example: "  forebay snapshot show s3://bucket/imagenet v1 --json | jq -r .digest",
+	}, func(ctx context.Context, t *target) error {
+		record, err := admin.For(t.client).Snapshot(ctx, t.dir, t.names[0])
+		if err != nil {
+			return err
+		}
+		return s.printSnapshot(t.describe(record))
+	})
 }
 
 var protectionHelp = map[string]string{
@@ -159,15 +166,15 @@ func (s commands) diff() *cobra.Command {
 		Long: `List the paths that were added, removed or modified between two snapshots, and those of which only the
 attributes differ: the mode, modification time or extended attributes. The command compares
 fingerprints, and reads only the parts of the manifests that differ.`,
-		Example: "  forebay snapshot diff /data/imagenet v1 v2",
+		Example: "  forebay snapshot diff s3://bucket/imagenet v1 v2",
 	}
 
 	exit := cmd.Flags().Bool("exit-code", false, "exit with 1 if there are differences")
-	cmd.RunE = s.onDirectory(func(ctx context.Context, c *client.Client, dir dfs.Path, names []string) (result error) {
+	return s.reads(cmd, func(ctx context.Context, t *target) (result error) {
 		out := s.con.NewListing()
 		defer out.End()
 
-		for change, err := range admin.For(c).DiffSnapshots(ctx, dir, names[0], names[1]) {
+		for change, err := range admin.For(t.client).DiffSnapshots(ctx, t.dir, t.names[0], t.names[1]) {
 			if err != nil {
 				return err
 			}
@@ -189,11 +196,10 @@ fingerprints, and reads only the parts of the manifests that differ.`,
 		}
 		return result
 	})
-	return cmd
 }
 
 func (s commands) verify() *cobra.Command {
-	return &cobra.Command{
+	return s.reads(&cobra.Command{
 		Use: "verify DIR NAME", Short: "Check that the under stores still have all of a dataset snapshot",
 		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(1),
 		Long: `Name every file whose object, object version or copy is gone, changed or archived, as by a
@@ -201,25 +207,24 @@ lifecycle rule, and every part of the manifest that is damaged. The exit code is
 
 The command ignores the cache. It reads the manifest, and compares the files' sizes and fingerprints
 with the stores' listings. It does not read their content.`,
-		Example: "  forebay snapshot verify /data/imagenet v1 && ./train",
-		RunE:    s.onDirectory(s.runVerify),
-	}
+		Example: "  forebay snapshot verify s3://bucket/imagenet v1 && ./train",
+	}, s.runVerify)
 }
 
-func (s commands) runVerify(ctx context.Context, c *client.Client, dir dfs.Path, names []string) error {
-	record, err := admin.For(c).Snapshot(ctx, dir, names[0])
+func (s commands) runVerify(ctx context.Context, t *target) error {
+	record, err := admin.For(t.client).Snapshot(ctx, t.dir, t.names[0])
 	if err != nil {
 		return err
 	}
 
-	info := admin.DescribeSnapshot(record)
+	info := t.describe(record)
 	bar := s.con.NewStepProgress("verify", int(max(info.Files, 1)))
 	defer bar.End()
 	out := s.con.NewListing()
 	defer out.End()
 
 	problems := 0
-	for part, err := range admin.For(c).VerifySnapshot(ctx, dir, names[0]) {
+	for part, err := range admin.For(t.client).VerifySnapshot(ctx, t.dir, t.names[0]) {
 		if err != nil {
 			return err
 		}

@@ -21,42 +21,34 @@ import (
 
 // commands builds the subcommands.
 type commands struct {
-	con    *console.Console
-	dialer *connection.Dialer
-	h      host.Host
+	con     *console.Console
+	dialer  *connection.Dialer
+	h       host.Host
+	options *[]string // of a store
 }
 
 // Command returns the snapshot command.
 func Command(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
-	s := commands{con, dialer, h}
-	return cmdline.Group(&cobra.Command{
+	s := commands{con, dialer, h, new([]string)}
+	cmd := cmdline.Group(&cobra.Command{
 		Use: "snapshot", Short: "Create and manage fixed versions of datasets",
 		Long: `Manage dataset snapshots. A dataset snapshot is a fixed, read-only version of a directory tree, which
 every interface can read at DIR/.snapshot/NAME. A read there returns the original bytes or an error,
 however the tree changes.
 
-A snapshot's manifest lists its files. It is kept in a repository, the hidden directory
-.forebay-snapshots in an under store, from which other clusters can import it.`,
-		Example: `  forebay snapshot create /data/imagenet v1
-  forebay fs ls /data/imagenet/.snapshot/v1/train
-  forebay snapshot diff /data/imagenet v1 v2`,
+DIR is the URI of a store, which needs no cluster and no mount. It can also be a local path under a FUSE
+mount, or a path of a cluster.
+
+The store holds the snapshots, in the hidden directory DIR/.forebay-snapshots, so every mount and cluster
+over DIR sees them. That directory is called a repository. It has a manifest of each snapshot's files.`,
+		Example: `  forebay snapshot create s3://bucket/imagenet v1
+  forebay mount s3://bucket/imagenet/.snapshot/v1 ~/imagenet
+  forebay snapshot diff s3://bucket/imagenet v1 v2
+  forebay snapshot ls ~/data`,
 	}, s.create(), s.list(), s.show(), s.diff(), s.verify(), s.remove(), s.importStored(), s.chmod(), s.prune())
-}
 
-// onDirectory returns a RunE function for a command whose first argument is a directory, by default
-// the root. do gets the other arguments.
-func (s commands) onDirectory(do func(context.Context, *client.Client, dfs.Path, []string) error) cmdline.RunFunc {
-	return s.dialer.RunOn(connection.FirstPath, func(ctx context.Context, c *client.Client, args []string) error {
-		if len(args) == 0 {
-			return do(ctx, c, dfs.Root, nil)
-		}
-
-		dir, err := dfs.ParsePath(args[0])
-		if err != nil {
-			return err
-		}
-		return do(ctx, c, dir, args[1:])
-	})
+	cmd.PersistentFlags().StringArrayVarP(s.options, "option", "O", nil, cmdline.OptionUsage)
+	return cmd
 }
 
 // Limits of one completion.
@@ -68,6 +60,10 @@ const (
 // complete completes a directory, and then up to the given number of its snapshots' names.
 func (s commands) complete(names int) cobra.CompletionFunc {
 	return func(cmd *cobra.Command, args []string, typed string) (found []string, _ cobra.ShellCompDirective) {
+		if len(args) == 0 && !strings.HasPrefix(typed, "/") {
+			return nil, cobra.ShellCompDirectiveFilterDirs
+		}
+
 		c, err := s.dialer.Connect()
 		if err != nil || len(args) > names {
 			return nil, cobra.ShellCompDirectiveNoFileComp
@@ -101,9 +97,9 @@ func directories(ctx context.Context, c *client.Client, typed string) (found []s
 	return found
 }
 
-// directoryFlag adds a flag whose value is a directory of the namespace.
-func (s commands) directoryFlag(cmd *cobra.Command, value *dfs.Path, name, usage string) {
-	cmd.Flags().StringVar((*string)(value), name, "", usage)
+// directoryFlag adds a flag whose value names a directory as DIR does.
+func (s commands) directoryFlag(cmd *cobra.Command, name, usage string) {
+	cmd.Flags().String(name, "", usage)
 	complete := func(cmd *cobra.Command, _ []string, typed string) ([]string, cobra.ShellCompDirective) {
 		return s.complete(0)(cmd, nil, typed)
 	}

@@ -3,6 +3,7 @@ package standalone
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
@@ -23,7 +24,7 @@ func errNotOffline(outage error, reason string) error {
 // under-store mount of the previous run.
 func (s *Store) startOffline(ctx context.Context, options map[string]string, outage error) error {
 	record := &s.Dir.Record
-	if describeOptions(options) != record.Options {
+	if !strings.HasPrefix(record.Options, describeOptions(options)) { // A commit may follow.
 		return errNotOffline(outage, "its cache was filled with other options: "+record.Options)
 	}
 	if asked := s.store.Options[ufs.OptionCommit]; asked != "" && asked != record.Commit {
@@ -32,6 +33,9 @@ func (s *Store) startOffline(ctx context.Context, options map[string]string, out
 
 	if record.Public {
 		s.store.SetPublic()
+	}
+	if record.PublicRepository {
+		s.repository.SetPublic()
 	}
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
 		return err
@@ -46,7 +50,7 @@ func (s *Store) startOffline(ctx context.Context, options map[string]string, out
 	}
 
 	// Otherwise each lookup would try to sync, and the kernel could not cache the answer.
-	err := admin.For(s.client).UpdateMount(ctx, dfs.Root, admin.MountUpdate{SyncInterval: new(dfs.SyncNever)})
+	err := admin.For(s.client).UpdateMount(ctx, s.storePath(), admin.MountUpdate{SyncInterval: new(dfs.SyncNever)})
 	if dfs.IsKind(err, dfs.NotFound) {
 		return errNotOffline(outage, "its cache is empty")
 	} else if err != nil {
@@ -98,7 +102,7 @@ func (s *Store) reconnect(ctx context.Context) error {
 	_ = store.Close() // Nothing was written.
 
 	s.offline.Store(nil)
-	return admin.For(s.client).UpdateMount(ctx, dfs.Root, admin.MountUpdate{SyncInterval: &s.cfg.SyncInterval})
+	return admin.For(s.client).UpdateMount(ctx, s.storePath(), admin.MountUpdate{SyncInterval: &s.cfg.SyncInterval})
 }
 
 // prepareForOutage loads the top directory of a commit. Programs that load a model look for

@@ -26,7 +26,7 @@ const (
 func (s *Store) Persist(ctx context.Context, report func(files int)) error {
 	// Another client, such as `forebay fs`, may have written files that are not queued.
 	var queuing *proto.Job
-	if s.snapshot == nil && s.cluster.UnevictableBytes() > 0 {
+	if s.repository == nil && s.cluster.UnevictableBytes() > 0 {
 		var err error
 		queuing, err = admin.For(s.client).SubmitJob(ctx, &proto.JobSpec{Kind: job.Persist, Paths: []string{"/"}})
 		if err != nil {

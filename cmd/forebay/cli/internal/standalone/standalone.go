@@ -56,10 +56,7 @@ type Config struct {
 	ReadOnly     bool
 	AllowOther   bool // other users may access the FUSE mount
 	SyncInterval time.Duration
-
-	// Snapshot, if set, is the name or digest of the dataset snapshot to serve. RepositoryURI is
-	// the directory that has its repository, if not URI.
-	Snapshot, RepositoryURI string
+	Snapshot     Snapshot
 
 	MountPoint    string // absolute, without symbolic links
 	CacheRoot     string // the absolute path of the directory that holds all caches
@@ -74,12 +71,12 @@ type Config struct {
 type Store struct {
 	Dir *cachedir.Dir // the cache directory, which the caller must not change
 
-	h        host.Host
-	cfg      Config
-	store    *drivers.UserStore
-	snapshot *storedSnapshot // nil for the live files
-	cluster  *node.Cluster
-	client   *client.Client
+	h          host.Host
+	cfg        Config
+	store      *drivers.UserStore
+	repository *drivers.UserStore // nil unless it has the dataset snapshot, and is not store
+	cluster    *node.Cluster
+	client     *client.Client
 	// offline is the error of every request to the store, or nil if requests are sent.
 	offline atomic.Pointer[error]
 	// stopRecording stops the task that startRecordingUsage has started, and waits for it. It is
@@ -91,15 +88,37 @@ type Store struct {
 // creates nothing, but it serves the cache of a store that is unreachable. The caller must call
 // Close.
 func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
+	if outer, ok := inOuterStore(ctx, cfg); ok {
+		s, err := startStore(ctx, h, outer)
+		if cfg.Resuming || !(dfs.IsKind(err, dfs.PermissionDenied) || dfs.IsKind(err, dfs.InvalidArgument)) {
+			return s, err
+		}
+	}
+	return startStore(ctx, h, cfg)
+}
+
+func requestFor(cfg Config, store *drivers.UserStore) cachedir.Request {
+	return cachedir.Request{
+		Root: cfg.CacheRoot, Store: store.URI, Location: store.Location, MountPoint: cfg.MountPoint,
+		Resuming: cfg.Resuming,
+	}
+}
+
+func startStore(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	mountOptions, driverOptions := splitOptions(cfg.Options)
 	found, err := drivers.FindUserStore(ctx, cfg.URI, driverOptions)
 	if err != nil {
 		return nil, err
 	}
 
-	request := cachedir.Request{
-		Root: cfg.CacheRoot, Store: found.URI, Location: found.Location, MountPoint: cfg.MountPoint,
-		Resuming: cfg.Resuming,
+	repo, err := findRepository(ctx, cfg, found)
+	if err != nil {
+		return nil, err
+	}
+
+	request := requestFor(cfg, found)
+	if repo != nil {
+		request.Location += "\n" + repo.URI + "\n" + repo.Location
 	}
 
 	var access drivers.Access
@@ -115,15 +134,6 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 		}
 	}
 
-	var stored *storedSnapshot
-	if cfg.Snapshot != "" {
-		stored, err = findSnapshot(ctx, h, cfg, found)
-		if err != nil {
-			return nil, err
-		}
-		request.Location += "\n" + stored.repository.URI + "\n" + stored.repository.Location
-	}
-
 	dir, err := cachedir.Claim(ctx, h, request)
 	if err != nil && outage != nil {
 		return nil, errNotOffline(outage, dfs.DetailOf(err))
@@ -131,7 +141,7 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 		return nil, err
 	}
 
-	s := &Store{Dir: dir, h: h, cfg: cfg, store: found, snapshot: stored}
+	s := &Store{Dir: dir, h: h, cfg: cfg, store: found, repository: repo}
 	switch {
 	case cfg.Resuming:
 		err = s.resume(ctx)
@@ -139,6 +149,13 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 		err = s.startOffline(ctx, mountOptions, outage)
 	default:
 		err = s.start(ctx, access, mountOptions)
+	}
+
+	if err == nil && !cfg.Resuming {
+		err = s.openSnapshot(ctx)
+		if err != nil && s.Dir.Record.Stuck == "" { // A wrong name must not look like a crash to the next run.
+			err = errors.Join(err, s.Persist(ctx, func(int) {}), s.Dir.Save())
+		}
 	}
 
 	if err == nil {
@@ -157,7 +174,7 @@ func (s *Store) resume(ctx context.Context) error {
 		s.store.SetPublic()
 	}
 	if s.Dir.Record.PublicRepository {
-		s.snapshot.repository.SetPublic()
+		s.repository.SetPublic()
 	}
 	if s.Dir.Record.Outage != "" {
 		s.setOffline()
@@ -217,7 +234,7 @@ func check(
 	}
 
 	// The live files of a dataset snapshot may all be gone.
-	if access.NoPrefix && (cfg.ReadOnly || access.Public) && cfg.Snapshot == "" {
+	if access.NoPrefix && (cfg.ReadOnly || access.Public) && cfg.Snapshot.Name == "" {
 		return access, dfs.Errorf(dfs.NotFound, "mount", store.URI,
 			"the bucket has nothing below this prefix, and the mount would be read-only: correct the URI")
 	}
@@ -229,7 +246,7 @@ func check(
 func (s *Store) start(ctx context.Context, access drivers.Access, options map[string]string) error {
 	record := &s.Dir.Record
 	m := admin.Mount{
-		Path: dfs.Root, URI: s.store.URI, Options: options, SyncInterval: s.cfg.SyncInterval,
+		Path: s.storePath(), URI: s.store.URI, Options: options, SyncInterval: s.cfg.SyncInterval,
 		ReadOnly: s.cfg.ReadOnly || access.Public || access.Commit != "",
 	}
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
@@ -237,9 +254,8 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 	}
 
 	loadedWith := describeOptions(options)
-	if s.snapshot != nil {
-		loadedWith += access.Commit // A dataset snapshot keeps its store mounted.
-		record.PublicRepository = s.snapshot.access.Public
+	if s.repository != nil {
+		loadedWith += access.Commit // An imported dataset snapshot keeps its store mounted.
 	}
 
 	if loadedWith != record.Options || access.StoreID != record.StoreID {
@@ -269,8 +285,8 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 	err := s.startRun(ctx)
 	switch {
 	case err != nil:
-	case s.snapshot != nil:
-		err = s.attachSnapshot(ctx, m)
+	case s.repository != nil:
+		err = s.attachWithRepository(ctx, m)
 	default:
 		err = s.attach(ctx, m, access.POSIX)
 	}
@@ -366,8 +382,8 @@ func (s *Store) Wait(ctx context.Context) error {
 // startServers returns Corrupted if the state is damaged, or if its parts do not belong together.
 func (s *Store) startServers(ctx context.Context) (err error) {
 	options := map[string]map[string]string{s.store.URI: s.store.Options}
-	if s.snapshot != nil {
-		options[s.snapshot.repository.URI] = s.snapshot.repository.Options
+	if s.repository != nil {
+		options[s.repository.URI] = s.repository.Options
 	}
 
 	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
