@@ -79,7 +79,7 @@ type Entry struct {
 	Properties *dfs.Properties
 	TagCount   int
 	// Symlink is the target of a symbolic link, and empty for every other entry. A link has no size
-	// and no fingerprint.
+	// and no properties, and only in an object store has it a fingerprint.
 	Symlink string
 	// Unmappable is set, by List only, for an entry that cannot appear in the Forebay namespace,
 	// such as a key with a ".." component. It gives the reason. Name is then the raw name or key
@@ -136,6 +136,9 @@ type CreateOptions struct {
 	// WaitForStore makes Retry wait for a store that is away, up to and including Prepare. It is
 	// for data that cannot be written again.
 	WaitForStore bool
+	// Symlink, if not empty, makes the object a symbolic link with this target. The writer then
+	// accepts no data. It is only for a SymlinkWriter.
+	Symlink string
 }
 
 // Store is an under store. Paths are relative to its root and separated by "/", without a leading
@@ -226,7 +229,7 @@ func IsPOSIX(s Store) bool {
 }
 
 // Symlinker is implemented by stores that are POSIX file systems. Such stores also keep owners and
-// modes, and rename directories atomically. Find it with As.
+// modes, and rename directories atomically. Call it through Symlink.
 type Symlinker interface {
 	// Symlink creates a symbolic link and any missing parents. It returns AlreadyExists if the
 	// store has anything at path.

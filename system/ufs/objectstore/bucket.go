@@ -113,6 +113,8 @@ type Object struct {
 	// Dir is set for an empty object whose key has no trailing slash, but whose metadata says that
 	// it stands for a directory. Other programs create those in Swift and Azure.
 	Dir bool
+	// Symlink is the target if the object is a symbolic link. The Store sets it, not the Bucket.
+	Symlink string
 	// StorageClass, Properties and TagCount are as in ufs.Entry. Only Head sets the last two.
 	StorageClass string
 	Properties   *dfs.Properties
@@ -190,6 +192,8 @@ type Config struct {
 	// SequentialParts is set if the parts of an upload must be written one at a time, in order.
 	SequentialParts bool
 	Forbidden       string // the characters that a key cannot have
+	// MetadataValueBytes is the longest value of user metadata, if that is less than in S3.
+	MetadataValueBytes int
 	// FlatListing is set if the bucket can start a listing at any key, and has no objects with
 	// Object.Dir. The store then implements ufs.KeyLister.
 	FlatListing bool

@@ -3,6 +3,7 @@ package objectstore
 import (
 	"context"
 	"iter"
+	"slices"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -113,12 +114,19 @@ func (s flatStore) ListKeys(ctx context.Context, dir, after, before string) (pag
 		}
 
 		token, more = result.Next, result.Next != ""
-		for _, o := range result.Objects {
-			key := strings.TrimPrefix(o.Key, root)
-			if before != "" && key >= before {
-				return page, false, nil
-			}
-			page = append(page, entryOf(key, o))
+		objects, limit := result.Objects, root+before
+		if end := slices.IndexFunc(objects, func(o Object) bool { return before != "" && o.Key >= limit }); end >= 0 {
+			objects = objects[:end]
+			more = false
+		}
+
+		objects, err = s.findSymlinks(ctx, objects)
+		if err != nil {
+			return nil, false, dfs.Wrap(err, "list", dir)
+		}
+
+		for _, o := range objects {
+			page = append(page, entryOf(strings.TrimPrefix(o.Key, root), o))
 		}
 
 		if len(page) > 0 || !more {

@@ -96,6 +96,11 @@ func (l *lister) fetch() error {
 		return err
 	}
 
+	page.Objects, err = l.s.findSymlinks(l.ctx, page.Objects)
+	if err != nil {
+		return err
+	}
+
 	l.more, l.token = page.Next != "", page.Next
 	items := make([]item, 0, len(page.Objects)+len(page.Prefixes))
 	for _, o := range page.Objects {

@@ -78,6 +78,9 @@ func (w *writer) completeBody(ctx context.Context, name string, c ufs.Condition)
 	}
 
 	w.body.Properties, err = w.s.propertiesFor(ctx, name, w.properties, old)
+	if w.symlink == "" {
+		preventSymlink(w.body)
+	}
 	return checked, err
 }
 
@@ -105,7 +108,7 @@ func (w *writer) checkEncryption(ctx context.Context, c ufs.Condition) error {
 // old is a result of Head for the object that it replaces, or the zero value.
 func (s *Store) propertiesFor(ctx context.Context, name string, p dfs.Properties, old Object) (dfs.Properties, error) {
 	switch {
-	case old.Properties == nil:
+	case old.Properties == nil, old.Symlink != "":
 	case p.InStore:
 		p = old.Properties.Edited()
 		if old.TagCount > 0 {
@@ -125,12 +128,17 @@ func (s *Store) propertiesFor(ctx context.Context, name string, p dfs.Properties
 	}
 
 	if p.Headers[dfs.HeaderContentType] == "" {
-		headers := map[string]string{}
-		maps.Copy(headers, p.Headers)
-		headers[dfs.HeaderContentType] = dfs.GuessContentType(name)
-		p.Headers = headers
+		p = withContentType(p, dfs.GuessContentType(name))
 	}
 	return p, nil
+}
+
+func withContentType(p dfs.Properties, contentType string) dfs.Properties {
+	headers := map[string]string{}
+	maps.Copy(headers, p.Headers)
+	headers[dfs.HeaderContentType] = contentType
+	p.Headers = headers
+	return p
 }
 
 // ChooseStorage returns how a new object is stored in a mount. defaults has the mount's options,

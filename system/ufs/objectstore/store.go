@@ -3,7 +3,8 @@
 //
 // Directories are implied by keys: "a/b" implies the directory "a". An empty directory is a marker
 // object, "a/". If both an object "a" and keys under "a/" exist, the directory gets the name and
-// listings report the object as unmappable. An object's version is its fingerprint.
+// listings report the object as unmappable. An object's version is its fingerprint. A symbolic
+// link is an object too; see symlink.go.
 //
 // Retries are left to ufs.Retry. A rename is a copy followed by a delete; see Store.Rename.
 //
@@ -13,7 +14,7 @@
 //
 //	Stat              2, sent concurrently
 //	Open              1, plus a Stat for a range past the end
-//	List              1 per 1,000 keys, plus occasional lookups (see lister)
+//	List              1 per 1,000 keys, plus 1 per new link and occasional lookups (see lister)
 //	Create to Commit  1 for up to one part, else 5 plus 1 per part; plus a HEAD for a condition
 //	Remove            3 for an object, 5 for a directory
 //	RemoveFiles       1 per 1,000 objects
@@ -68,6 +69,7 @@ type Store struct {
 	// have no record, because each would leave one behind.
 	recordsStay atomic.Bool
 	unwritten   unwrittenRecords
+	examined    examinedObjects
 }
 
 // New returns the store at cfg.Prefix in b without sending a request. Drivers call Open.
@@ -171,6 +173,7 @@ func (s *Store) convertForBucket(err error, op, key string) error {
 
 func (s *Store) head(ctx context.Context, op, key string) (Object, error) {
 	o, err := s.bucket().Head(ctx, key)
+	o.Symlink = targetOf(o)
 	return o, s.convert(err, op, key)
 }
 
@@ -275,6 +278,9 @@ func (s *Store) StatAs(ctx context.Context, path string, dir bool) (ufs.Entry, e
 func entryOf(name string, o Object) ufs.Entry {
 	if o.Dir {
 		return ufs.Entry{Name: name, Dir: true}
+	}
+	if o.Symlink != "" {
+		return ufs.Entry{Name: name, ModTime: o.ModTime, Fingerprint: o.Version, Symlink: o.Symlink}
 	}
 
 	if o.Properties != nil {

@@ -31,6 +31,9 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 	if err := cmp.Or(ufs.CheckFilePath("create", path), s.begin(ctx, "create", path)); err != nil {
 		return nil, err
 	}
+	if o.Symlink != "" {
+		return s.createSymlink(ctx, path, o.Symlink)
+	}
 	if err := o.CheckEncryption(path, ChooseStorage(s.cfg.Storage, o.Properties.Storage)); err != nil {
 		return nil, err
 	}
@@ -47,6 +50,7 @@ type writer struct {
 	buffer     []byte
 	size       int64
 	properties dfs.Properties // as given to Create
+	symlink    string         // as given to Create
 	sealed     bool           // no more data is accepted
 	done       bool           // committed or aborted
 	// aligning is set if Splice has found too little data in the buffer. The part may then grow
@@ -355,7 +359,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	w.release()
 
 	_, name := ufs.Split(path)
-	return ufs.Entry{Name: name, Size: w.size, ModTime: w.s.h.Now(), Fingerprint: version}, nil
+	return ufs.Entry{Name: name, Size: w.size, ModTime: w.s.h.Now(), Fingerprint: version, Symlink: w.symlink}, nil
 }
 
 // aim prepares the object, and makes path the target of its commit.

@@ -126,7 +126,7 @@ func featuresOf(s ufs.Store) []Feature {
 	return []Feature{
 		{"atomic renames", ufs.IsPOSIX(s)},
 		{"owners and modes", ufs.IsPOSIX(s)},
-		{"symbolic links", ufs.Supports[ufs.Symlinker](s)},
+		{"symbolic links", ufs.HasSymlinks(s)},
 		{"flat listings of trees", ufs.Supports[ufs.KeyLister](s)},
 		{"server-side concatenation", splices && splicer.CanSplice()},
 	}

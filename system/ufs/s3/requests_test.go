@@ -192,3 +192,67 @@ func testDeadline(t *testing.T) {
 		t.Errorf("after %v: %v", time.Since(start), err)
 	}
 }
+
+// TestListingLooksOnlyAtPossibleLinks checks that a listing sends a HEAD only for an object that
+// has the size of a link, and only once.
+func TestListingLooksOnlyAtPossibleLinks(t *testing.T) {
+	testenv.Virtual(t, testListingLooksOnlyAtPossibleLinks)
+}
+
+func testListingLooksOnlyAtPossibleLinks(t *testing.T) {
+	server := s3fake.Start(t)
+	s := openFake(t, server, "s3://bucket")
+	list := func(wantHeads int) (names []string, err error) {
+		t.Helper()
+		server.Requests()
+		for e, err := range s.List(t.Context(), "", "") {
+			if err != nil {
+				return nil, err
+			}
+			names = append(names, e.Name)
+		}
+
+		if got := server.Requests(); len(got) != 1+wantHeads {
+			t.Errorf("want a listing and %d HEADs, got %v", wantHeads, got)
+		}
+		return names, nil
+	}
+
+	wantEntries := func(wantHeads, want int) {
+		t.Helper()
+		if names, err := list(wantHeads); err != nil || len(names) != want {
+			t.Errorf("listed %v, %v; want %d entries", names, err, want)
+		}
+	}
+
+	failHeads := func(status int) {
+		server.Fail(func(r *http.Request) *s3fake.Failure {
+			if r.Method == http.MethodHead {
+				return &s3fake.Failure{Status: status}
+			}
+			return nil
+		})
+	}
+
+	server.Put("empty", "")
+	server.Put("shorter", strings.Repeat("x", ufs.SymlinkObjectBytes-1))
+	wantEntries(0, 2)
+
+	server.Put("possible", strings.Repeat("x", ufs.SymlinkObjectBytes))
+	wantEntries(1, 3)
+	wantEntries(0, 3)
+
+	server.Put("possible", strings.Repeat("y", ufs.SymlinkObjectBytes))
+	failHeads(http.StatusServiceUnavailable)
+	if names, err := list(1); !dfs.IsKind(err, dfs.Unavailable) {
+		t.Errorf("listed %v, %v; want Unavailable", names, err)
+	}
+
+	failHeads(http.StatusForbidden)
+	wantEntries(1, 3)
+	failHeads(http.StatusNotFound)
+	wantEntries(1, 2)
+
+	server.Fail(nil)
+	wantEntries(1, 3)
+}

@@ -14,6 +14,9 @@ import (
 // metadataPrefix begins the headers that hold an object's user metadata.
 const metadataPrefix = "X-Object-Meta-"
 
+// maxMetadataValueBytes is the default of the server's max_meta_value_length.
+const maxMetadataValueBytes = 256
+
 // propertiesOf returns the properties in the headers of a response.
 func propertiesOf(h http.Header) *dfs.Properties {
 	p := &dfs.Properties{Headers: objectstore.HeadersIn(h.Get), Metadata: map[string]string{}}

@@ -84,7 +84,7 @@ func Open(ctx context.Context, h host.Host, name, prefix string, options map[str
 	c.Transport = objectstore.SameOrigin{Transport: b.transport}
 	store, err := objectstore.Open(ctx, h, b, objectstore.Config{
 		URI: "swift://" + name, Prefix: prefix, PartBytes: common.PartBytes, MaxParts: maxParts, MD5Versions: true,
-		EarlyConditions: true,
+		EarlyConditions: true, MetadataValueBytes: maxMetadataValueBytes,
 	})
 	if err != nil {
 		return nil, err

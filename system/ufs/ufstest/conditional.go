@@ -212,58 +212,6 @@ func testNoReplace(t TB, f *fixture) {
 	f.wantList("", "", "b", "c", "empty/", "moved/")
 }
 
-// testSymlinks checks that no operation passes through a symbolic link.
-func testSymlinks(t TB, f *fixture) {
-	linker, ok := ufs.As[ufs.Symlinker](f.s)
-	if !ok {
-		f.notApplicable = "the store has no symbolic links"
-		return
-	}
-
-	f.put("dir/file", "precious")
-	f.put("other", "x")
-
-	for path, target := range map[string]string{"dirlink": "dir", "filelink": "dir/file", "new/dangling": "/nowhere"} {
-		f.ok("symlink", linker.Symlink(f.ctx, path, target, ufs.Attributes{}))
-		if e, err := f.s.Stat(f.ctx, path); err != nil || e.Symlink != target || e.Dir || e.Size != 0 ||
-			e.Fingerprint != "" {
-			t.Errorf("stat %s: %+v, %v", path, e, err)
-		}
-	}
-
-	f.wantList("", "", "dir/", "dirlink", "filelink", "new/", "other")
-	f.want(dfs.AlreadyExists, "symlink over a file", linker.Symlink(f.ctx, "other", "x", ufs.Attributes{}))
-
-	_, err := f.s.Stat(f.ctx, "dirlink/file")
-	f.want(dfs.NotDirectory, "stat through a link", err)
-	_, err = f.s.Open(f.ctx, "dirlink/file", 0, 1)
-	f.want(dfs.NotDirectory, "open through a link", err)
-	_, err = f.s.Open(f.ctx, "filelink", 0, 1)
-	f.want(dfs.Conflict, "open of a link", err)
-
-	for _, err = range f.s.List(f.ctx, "dirlink", "") {
-		break
-	}
-
-	f.want(dfs.NotDirectory, "list of a link", err)
-	f.want(dfs.NotDirectory, "remove through a link", f.s.Remove(f.ctx, "dirlink/file"))
-	f.want(dfs.NotDirectory, "rename out through a link",
-		f.s.Rename(f.ctx, "dirlink/file", "stolen", ufs.RenameOptions{}))
-	f.want(dfs.NotDirectory, "rename in through a link",
-		f.s.Rename(f.ctx, "other", "dirlink/file", ufs.RenameOptions{}))
-	f.want(dfs.NotDirectory, "mkdir through a link", f.s.Mkdir(f.ctx, "dirlink/sub", ufs.Attributes{Mode: 0o755}))
-	f.want(dfs.NotDirectory, "write through a link", f.write("dirlink/file", ufs.CommitOptions{Mode: 0o644}, nil, nil))
-	f.want(dfs.Conflict, "write over a link", f.write("filelink", ufs.CommitOptions{Mode: 0o644}, nil, nil))
-
-	f.ok("rename of a link", f.s.Rename(f.ctx, "dirlink", "renamed", ufs.RenameOptions{}))
-	f.ok("remove of a link to a directory", f.s.Remove(f.ctx, "renamed"))
-	f.ok("remove of a link to a file", f.s.Remove(f.ctx, "filelink"))
-	f.wantList("dir", "", "file")
-	if f.get("dir/file") != "precious" {
-		t.Error("the links' target changed")
-	}
-}
-
 // racers is the number of concurrent calls in a race.
 const racers = 4
 

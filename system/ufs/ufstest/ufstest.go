@@ -73,7 +73,7 @@ var cases = []testCase{
 	{"Rewrite", testRewrite},
 	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces},
 	{"RenameFingerprints", testRenameFingerprints}, {"RemoveFiles", testRemoveFiles},
-	{"Versions", testVersions}, {"SnapshotRepository", testSnapshotRepository},
+	{"Versions", testVersions}, {"SnapshotRepository", testSnapshotRepository}, {"SymlinkObjects", testSymlinkObjects},
 }
 
 // Cases returns the names of the suite's cases, in the order in which they run.
