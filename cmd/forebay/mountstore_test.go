@@ -136,7 +136,6 @@ func TestMountStore(t *testing.T) {
 	p := m.start("forebay mount s3://data mnt", "s3://data is mounted at mnt")
 	m.ok("echo written > mnt/new")
 	b.has("new", "written\n")
-	m.fails("ln -s new mnt/link", "not permitted")
 	m.fails("ln mnt/new mnt/link", "not permitted")
 	sum := m.ok(readAll)
 	m.signal(syscall.SIGINT, p.Process.Pid)

@@ -246,6 +246,7 @@ func (d *decoder) fields(n *Inode) {
 	n.OverwriteUnconfirmed = d.mask&hasUnconfirmed != 0
 	n.Explicit = d.mask&hasExplicit != 0
 	n.Private = d.mask&hasPrivate != 0
+	n.Unattributed = d.mask&hasUnattributed != 0
 	n.Prunable = d.mask&hasPrunable != 0
 	n.Emptied = d.mask&hasEmptied != 0
 	n.StoreACL = d.mask&hasStoreACL != 0

@@ -66,6 +66,7 @@ const (
 	hasHashScope                    // uvarint
 	hasHeld                         // string
 	hasPrivate                      // flag only
+	hasUnattributed                 // flag only
 	knownBits           = 1<<iota - 1
 )
 
@@ -144,6 +145,7 @@ func maskOf(n *Inode) uint64 {
 	set(hasUnconfirmed, n.OverwriteUnconfirmed)
 	set(hasExplicit, n.Explicit)
 	set(hasPrivate, n.Private)
+	set(hasUnattributed, n.Unattributed)
 	set(hasPrunable, n.Prunable)
 	set(hasEmptied, n.Emptied)
 	set(hasStoreACL, n.StoreACL)

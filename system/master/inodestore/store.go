@@ -90,6 +90,9 @@ type Inode struct {
 	Prunable  bool // the directory stands for the prefix of a key
 	OwnMarker bool // Forebay has written the marker of this Prunable directory
 	Emptied   bool // Forebay has removed the last entry of this directory in an object store
+	// Unattributed is set on a symbolic link that a sync has found in a store without owners. Any
+	// writer of that store may have created it, so Owner is no reason to trust it.
+	Unattributed bool
 
 	// Writer is the user for whom the entry will be persisted. It is empty for the superuser.
 	// Package namespace defines the encoding.

@@ -247,6 +247,7 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 	}
 
 	sometimes(func() { n.Type, n.Target = dfs.TypeSymlink, "../target" })
+	sometimes(func() { n.Unattributed = true })
 	sometimes(func() {
 		n.Type = dfs.TypeDirectory
 		n.Mode = 0o755

@@ -214,7 +214,7 @@ func (s *Syncer) loadInventory(
 
 		var below bool
 		row.Entry.Name, below = strings.CutPrefix(row.Entry.Name, prefix)
-		if below {
+		if below && row.Entry.Size != ufs.SymlinkObjectBytes { // A report cannot tell a link from a file.
 			t.inventory = append(t.inventory, row.Entry)
 		}
 

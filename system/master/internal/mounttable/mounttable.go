@@ -24,7 +24,7 @@ type Mount struct {
 	Options      map[string]string `json:",omitempty"` // includes secrets, usually encrypted; see Redacted
 	SyncInterval time.Duration     // may be dfs.SyncAuto or dfs.SyncNever; 0: sync on every access
 	// POSIX is set if the store keeps owners and modes, and renames directories atomically.
-	// Symlinks is set if it also has symbolic links. Both are determined when the store is mounted.
+	// Symlinks is set if it has symbolic links. Both are determined when the store is mounted.
 	POSIX    bool `json:",omitempty"`
 	Symlinks bool `json:",omitempty"`
 	// InheritsGroup is set if the store gives every new entry the group of its directory.

@@ -27,6 +27,7 @@ func (e *Evaluator) SetAttribute(
 
 		if op.Owner != nil && *op.Owner != n.Owner { // The superuser vouches for a tree that it hands over.
 			n.Writer = ""
+			n.Unattributed = false
 		}
 
 		mode := ModeAfter(&r, n, op)

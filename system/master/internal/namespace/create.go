@@ -67,7 +67,12 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 			return err
 		}
 
-		parent, err := t.parents(&r, f, p, op, dfs.NotPersisted, what)
+		state := dfs.NotPersisted
+		if r.Stored != nil { // A symbolic link in the under store has created its parents there.
+			state = dfs.Persisted
+		}
+
+		parent, err := t.parents(&r, f, p, op, state, what)
 		if err == nil {
 			err = e.checkCreateQuota(&r, f, p, op)
 		}
@@ -76,6 +81,9 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 		}
 
 		out.Inode = t.newFile(&r, parent, f.deepest.ID, p, op)
+		if state == dfs.Persisted {
+			return t.persistUp(t.latest(f.deepest))
+		}
 		return nil
 	})
 	return out, err
@@ -260,6 +268,7 @@ func (t *txn) newFile(
 	if r.Stored != nil { // The caller has created a symbolic link in the under store.
 		n.Persist, n.Unpublished = dfs.Persisted, false
 		n.Writer = ""
+		n.Fingerprint = r.Stored.Fingerprint
 		recordStored(n, r.Stored)
 	} else if op.WriteType != proto.WriteType(dfs.WriteMustCache) && !isContentless(n) {
 		n.Persist = dfs.ToBePersisted

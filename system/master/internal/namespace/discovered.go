@@ -33,6 +33,13 @@ func setDiscoveredPermissions(n, parent *inodestore.Inode, e *ufs.Entry, modes u
 		return
 	}
 
+	if e.Symlink != "" {
+		n.Owner, n.Group = parent.Owner, parent.Group
+		n.Mode = 0o777
+		n.Unattributed = true
+		return
+	}
+
 	if x := findExpected(parent, e); x != nil {
 		n.Owner, n.Group = x.Owner, x.Group
 		n.Mode = x.Mode

@@ -374,7 +374,8 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 // leave target's object to be replaced by source's upload. The store then always has one of the
 // two. Their permissions must agree, because source's apply to that object meanwhile.
 func MayOverwrite(source, target *inodestore.Inode) bool {
-	return source.Type == dfs.TypeFile && source.Persist == dfs.ToBePersisted && samePermissions(source, target)
+	areFiles := source.Type == dfs.TypeFile && target.Type == dfs.TypeFile
+	return areFiles && source.Persist == dfs.ToBePersisted && samePermissions(source, target)
 }
 
 // unpublishedAfterMove returns the Unpublished flag for an inode that is renamed to an unused path.

@@ -2,6 +2,7 @@ package namespace
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -283,12 +284,12 @@ func (w *resolver) noteFailure(name string, err error) {
 func (w *resolver) checkProtectedSymlink(link *inodestore.Inode, at dfs.Path) error {
 	const shared = modeSticky | permWrite
 	dir := w.current()
-	trusted := link.Owner == w.req.Identity.User || link.Owner == dir.Owner
+	trusted := !link.Unattributed && (link.Owner == w.req.Identity.User || link.Owner == dir.Owner)
 	if w.out.Query.Purpose == proto.Purpose_PURPOSE_READ || dir.Mode&shared != shared || trusted {
 		return nil
 	}
 	return dfs.Errorf(dfs.PermissionDenied, "follow link", string(at),
-		"it belongs to user %q, in a sticky directory that everyone may write to: name its target instead", link.Owner)
+		"it belongs to %s, in a sticky directory that everyone may write to: name its target instead", authorOf(link))
 }
 
 // checkOwners keeps a superuser's mutation, and anyone's change of permissions, from following
@@ -301,11 +302,32 @@ func (w *resolver) checkOwners(link *inodestore.Inode, at dfs.Path) error {
 
 	owner := dfs.Identity{User: link.Owner}
 	trusted := owner.User == w.req.Identity.User || owner.User == w.current().Owner || owner.Superuser(w.req.Superuser)
+	if link.Unattributed { // Its author can at least write to its directory in the under store.
+		trusted = w.isInStoreDirectory(at.Parent())
+	}
+
 	if !guarded || trusted {
 		return nil
 	}
 	return dfs.Errorf(dfs.PermissionDenied, "follow link", string(at),
-		"it belongs to user %q, who does not own its target: name %s if you mean to change that", link.Owner, w.path)
+		"it belongs to %s, who does not own its target: name %s if you mean to change that", authorOf(link), w.path)
+}
+
+// isInStoreDirectory reports whether the current entry is dir or below it, in the same under store.
+func (w *resolver) isInStoreDirectory(dir dfs.Path) bool {
+	if !dir.Contains(w.path) {
+		return false
+	}
+	below := w.inodes[len(dir.Components())+1:]
+	return !slices.ContainsFunc(below, func(n *inodestore.Inode) bool { return n.MountID != 0 })
+}
+
+// authorOf describes the creator of a link, for an error message.
+func authorOf(link *inodestore.Inode) string {
+	if link.Unattributed {
+		return "an unknown writer of the under store"
+	}
+	return fmt.Sprintf("user %q", link.Owner)
 }
 
 // CheckResolutions returns ErrResolveAgain unless r.Resolutions hold after the pending changes.

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"errors"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -199,19 +200,21 @@ func symlinkLocked(
 			return err
 		}
 
-		linker, ok := ufs.As[ufs.Symlinker](at.Store)
-		if !ok {
-			return dfs.Errorf(dfs.UnsupportedFeature, what, at.Rel, "the under store cannot hold symbolic links")
-		}
-
-		err := linker.Symlink(ctx, at.Rel, op.Symlink, c.newAttributes(&r, p, op.Mode))
-		if err != nil && !dfs.IsKind(err, dfs.Unavailable) && !(resumed && dfs.IsKind(err, dfs.AlreadyExists)) {
+		err := ufs.Symlink(ctx, at.Store, at.Rel, op.Symlink, c.newAttributes(&r, p, op.Mode))
+		uncertain := dfs.IsKind(err, dfs.Unavailable) || errors.Is(err, ufs.ErrOutcomeUnknown)
+		if err != nil && !uncertain && !(resumed && dfs.IsKind(err, dfs.AlreadyExists)) {
 			return err
 		}
 
-		entry, statErr := at.Store.Stat(ctx, at.Rel)
-		if err != nil && (statErr != nil || entry.Symlink != op.Symlink) {
+		entry, statErr := ufs.StatAs(ctx, at.Store, at.Rel, false)
+		switch {
+		case statErr == nil && entry.Symlink == op.Symlink:
+		case dfs.IsKind(err, dfs.StoreUnavailable): // Keep the intent, so that a retry knows its link.
+			return dfs.Errorf(dfs.Unavailable, what, at.Rel, "%s", dfs.DetailOf(err))
+		case err != nil:
 			return err
+		default:
+			entry.Fingerprint = "" // It belongs to whatever has replaced the link.
 		}
 
 		r.Stored = &entry

@@ -107,7 +107,7 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (_ ufs.Entr
 		return root, dfs.Errorf(dfs.NotDirectory, op, m.URI, "the under store's root is a file: mount its directory")
 	}
 
-	_, m.Symlinks = ufs.As[ufs.Symlinker](store)
+	m.Symlinks = ufs.HasSymlinks(store)
 	m.POSIX = ufs.IsPOSIX(store)
 	m.InheritsGroup = ufs.Supports[ufs.Hierarchical](store)
 	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode} {

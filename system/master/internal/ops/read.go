@@ -60,6 +60,10 @@ func (v *view) read(op *proto.Operation) *proto.Result {
 
 	s := specOf(op)
 	res, err := v.serve(s, op)
+	if v.sync != nil {
+		v.sync.FollowsSymlinks = !op.NoFollow
+	}
+
 	if s.mayHaveMetSymlink(op, res, err) {
 		if r := v.resolve(s, op); r.linked() {
 			res = v.readResolved(s, r)

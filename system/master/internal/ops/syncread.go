@@ -102,7 +102,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 
 	interval := mount.IntervalFor(f.requested(mount))
-	want := understore.Revalidation{Query: q}
+	want := understore.Revalidation{Query: q, FollowsSymlinks: v.linked}
 	known := true // the namespace has an answer, although perhaps a stale one
 
 	switch {
@@ -219,6 +219,7 @@ func (x *Executor) entrySyncs(r namespace.Request, s *spec, op *proto.Operation)
 			}
 		}
 		if want := x.neededSync(r, p, false); want != nil {
+			want.FollowsSymlinks = !op.NoFollow
 			wants = append(wants, want)
 		}
 	}

@@ -2,6 +2,7 @@ package understore
 
 import (
 	"context"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/internal/metasync"
@@ -15,6 +16,8 @@ type Revalidation struct {
 	// RecheckAbsence means that the namespace lacks the path, and that earlier syncs do not count:
 	// the store must be asked again.
 	RecheckAbsence bool
+	// FollowsSymlinks means that the reader would follow a symbolic link above the path.
+	FollowsSymlinks bool
 }
 
 // Revalidate syncs the metadata of r. When many reads in one directory or tree need that, it lists
@@ -35,6 +38,44 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
 		m.listingFor(ctx, r.Query, mount).Wait(ctx, m.Host)
 	}
 
+	err := m.syncUnanswered(ctx, r)
+	if err == nil && r.FollowsSymlinks && mount.Symlinks && !mount.POSIX {
+		return m.findSymlinkAbove(ctx, r.Path, min(mount.IntervalFor(r.Interval), listingLifetime))
+	}
+	return err
+}
+
+// findSymlinkAbove loads the unknown ancestors of p, which an object store lacks, because one of
+// them may be a symbolic link. It starts at the top, and stops at the first that is missing. It
+// trusts the syncs within the given interval, so that repeated misses do not repeat these lookups.
+func (m *Manager) findSymlinkAbove(ctx context.Context, p dfs.Path, interval time.Duration) error {
+	for previous := dfs.Path(""); ; {
+		n, _, missing, err := m.State.Peek(p)
+		if err != nil || n != nil || missing <= 1 {
+			return nil // The caller's own lookup reports an error.
+		}
+
+		first := p
+		for range missing - 1 {
+			first = first.Parent()
+		}
+		if len(first) <= len(previous) || m.isAnswered(metasync.Query{Path: first, Interval: interval}) {
+			return nil
+		}
+
+		confirm := m.Syncer.Confirm
+		if interval == 0 {
+			confirm = m.Syncer.ConfirmNow
+		}
+		if err := confirm(ctx, first); err != nil {
+			return err
+		}
+		previous = first
+	}
+}
+
+// syncUnanswered syncs the metadata of r, unless the namespace has an answer that r accepts.
+func (m *Manager) syncUnanswered(ctx context.Context, r Revalidation) error {
 	n, _, _, _ := m.State.Peek(r.Path)
 	switch {
 	case n == nil && (r.RecheckAbsence || r.Interval == 0):

@@ -219,7 +219,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 
 	// Refuse what only the cache would hold, because a cache may be discarded.
 	o.NoXattrs = true
-	o.NoSymlinks = !filepath.IsAbs(store.Dir.Record.Store)
+	o.NoSymlinks = strings.HasPrefix(store.Dir.Record.Store, "hdfs:")
 	if o.AllowOther && !store.Dir.Record.POSIX {
 		o.MinModes = &s.modes
 	}
