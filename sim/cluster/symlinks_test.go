@@ -3,6 +3,10 @@ package cluster
 import (
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -21,6 +25,20 @@ func (s *sharedStore) linkToFile() {
 	s.Helper()
 	s.check(s.client.WriteFile(s.ctx, "/m/real/f", []byte("data"), client.WithParents()))
 	s.check(s.client.Symlink(s.ctx, "../real", "/m/in/link", client.WithParents()))
+}
+
+// linkOutside creates a link directly in the store.
+func (s *sharedStore) linkOutside(target, name string) {
+	s.Helper()
+	s.check(ufs.Symlink(s.ctx, s.store.On(s.node), strings.TrimPrefix(name, "/m/"), target, ufs.Attributes{}))
+}
+
+// wantStoredLink checks the target of a link in the store.
+func (s *sharedStore) wantStoredLink(name, want string) {
+	s.Helper()
+	if e, err := s.store.Peek(strings.TrimPrefix(name, "/m/")); err != nil || e.Symlink != want {
+		s.Errorf("the store has %+v at %s, want the target %q: %v", e, name, want, err)
+	}
 }
 
 // TestSymlinksGiveNoRights checks permissions, scopes and the clients that follow no links.
@@ -90,6 +108,101 @@ func TestPlantedSymlinks(t *testing.T) {
 	})
 }
 
+// TestSymlinksPlantedInBucket checks that a link which another program has put into a bucket is not
+// trusted as one of the directory's owner, whose name it bears.
+func TestSymlinksPlantedInBucket(t *testing.T) {
+	onSharedStore(t, true, func(s *sharedStore) {
+		_, nestedURI, err := s.AddStore("nested")
+		s.check(err)
+		s.putOutside("/m/secret/f")
+		s.putOutside("/m/in/step9/f")
+		s.linkOutside("../secret", "/m/in/planted")
+		s.linkOutside("nested", "/m/in/across")
+		s.linkOutside("step9", "/m/in/latest")
+		s.sync()
+		s.check(admin.For(s.client).Mount(s.ctx, admin.Mount{Path: "/m/in/nested", URI: nestedURI}))
+		s.chmod("/m/secret", 0o700)
+		s.wantUnreadable("/m/in/planted/f")
+
+		open := client.Attributes{Mode: new(uint32(0o777))}
+		for _, link := range []string{"/m/in/planted", "/m/in/across"} {
+			s.wantKind(s.client.SetAttr(s.ctx, link, open), dfs.PermissionDenied)
+			s.wantKind(s.client.WriteFile(s.ctx, link+"/new", nil), dfs.PermissionDenied)
+		}
+		s.check(s.client.WriteFile(s.ctx, "/m/in/latest/new", nil))
+
+		s.check(s.client.Symlink(s.ctx, "../secret", "/m/in/own"))
+		s.sync()
+		s.check(s.client.WriteFile(s.ctx, "/m/in/own/new", nil))
+
+		s.chmod("/m/in", 0o1777)
+		s.wantKind(s.client.WriteFile(s.ctx, "/m/in/latest/other", nil), dfs.PermissionDenied)
+	})
+}
+
+// TestSymlinksSpareOtherWriters checks that a link and another program's entry never replace each
+// other, even if the namespace has not seen that entry.
+func TestSymlinksSpareOtherWriters(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		s.putOutside("/m/file")
+		s.putOutside("/m/dir/file")
+		for _, name := range []string{"/m/file", "/m/dir"} {
+			if err := s.client.Symlink(s.ctx, "x", name); err == nil {
+				s.Errorf("a link was created at %s", name)
+			}
+			s.wantStoredLink(name, "")
+		}
+
+		s.linkOutside("theirs", "/m/link")
+		if err := s.client.WriteFile(s.ctx, "/m/link", []byte("data")); err == nil {
+			s.Errorf("a file was written over a link")
+		}
+		s.wantStoredLink("/m/link", "theirs")
+	})
+}
+
+// TestSymlinkIsStored checks that a new link brings its directories into the store, is not changed
+// by a sync, and can be replaced by a file that is not uploaded yet.
+func TestSymlinkIsStored(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		s.check(s.client.Mkdir(s.ctx, "/m/a", client.WithWriteType(dfs.WriteMustCache)))
+		s.check(s.client.Symlink(s.ctx, "x", "/m/a/b/link", client.WithParents()))
+		s.wantStoredLink("/m/a/b/link", "x")
+
+		before := s.stat("/m/a/b/link")
+		for _, dir := range []string{"/m/a", "/m/a/b"} {
+			if state := s.stat(dir).Persist; state != dfs.Persisted {
+				s.Errorf("%s is %v", dir, state)
+			}
+		}
+
+		s.sync()
+		if after := s.stat("/m/a/b/link"); after.File() != before.File() {
+			s.Errorf("a sync has changed the link from %+v to %+v", before, after)
+		}
+
+		s.check(s.client.WriteFile(s.ctx, "/m/a/b/file", []byte("data"), client.WithMode(0o777),
+			client.WithWriteType(dfs.WriteAsyncThrough)))
+		s.check(s.client.Rename(s.ctx, "/m/a/b/file", "/m/a/b/link"))
+		s.wait()
+		s.wantStoredLink("/m/a/b/link", "")
+	})
+}
+
+// TestSymlinksSurviveLostReplies checks that a retry takes the link of an earlier attempt for its
+// own.
+func TestSymlinksSurviveLostReplies(t *testing.T) {
+	onSharedStore(t, true, func(s *sharedStore) {
+		s.check(s.store.SetFaults(store.Faults{LostReplies: 0.4, Errors: 0.2}))
+		for i := range 50 {
+			name := fmt.Sprint("/m/link", i)
+			s.check(s.client.Symlink(s.ctx, "target", name))
+			s.wantStoredLink(name, "target")
+		}
+		s.check(s.store.SetFaults(store.Faults{}))
+	})
+}
+
 // TestRemovalsStopAtSymlinks checks that a recursive removal does not reach a target.
 func TestRemovalsStopAtSymlinks(t *testing.T) {
 	onBothStores(t, func(s *sharedStore) {
@@ -104,8 +217,7 @@ func TestRemovalsStopAtSymlinks(t *testing.T) {
 // TestSymlinksInStore checks that links which another program creates and switches obey the sync
 // interval, and that known ones work during an outage.
 func TestSymlinksInStore(t *testing.T) {
-	onSharedStore(t, false, func(s *sharedStore) {
-		linker, _ := ufs.As[ufs.Symlinker](s.store.On(s.node))
+	onBothStores(t, func(s *sharedStore) {
 		leadsTo := func(want dfs.Path, opts ...client.StatOption) {
 			t.Helper()
 			if got, err := s.client.Stat(s.ctx, "/m/latest/f", opts...); err != nil || got.Path != want {
@@ -116,10 +228,14 @@ func TestSymlinksInStore(t *testing.T) {
 		point := func(target string) {
 			s.putOutside("/m/" + target + "/f")
 			_ = s.store.Remove(s.ctx, "latest") // It is missing at first.
-			s.check(linker.Symlink(s.ctx, "latest", target, ufs.Attributes{}))
+			s.linkOutside(target, "/m/latest")
 		}
 
 		point("v1")
+		if !ufs.IsPOSIX(s.store.On(nil)) { // In a bucket, a recent listing answers for the ancestors.
+			s.wait()
+		}
+
 		leadsTo("/m/v1/f")
 		point("v2")
 		leadsTo("/m/v2/f", client.WithSyncInterval(0))
@@ -133,6 +249,41 @@ func TestSymlinksInStore(t *testing.T) {
 		s.wait()
 		leadsTo("/m/v3/f")
 		s.check(s.store.SetFaults(store.Faults{}))
+	})
+}
+
+// TestUnseenSymlinks checks that each operation finds a link that is new in the store, however much
+// of the path the namespace knows.
+func TestUnseenSymlinks(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		operations := map[string]func(dir string) error{
+			"read":   func(dir string) error { _, err := s.client.ReadFile(s.ctx, dir+"/f"); return err },
+			"write":  func(dir string) error { return s.client.WriteFile(s.ctx, dir+"/new", nil, client.WithParents()) },
+			"mkdir":  func(dir string) error { return s.client.Mkdir(s.ctx, dir+"/new", client.WithParents()) },
+			"remove": func(dir string) error { return s.client.Remove(s.ctx, dir+"/f", client.RemoveOptions{}) },
+			"rename": func(dir string) error { return s.client.Rename(s.ctx, dir+"/f", dir+"/g") },
+			"list": func(dir string) (err error) {
+				for _, err = range s.client.List(s.ctx, dir) {
+				}
+				return err
+			},
+		}
+
+		for _, name := range slices.Sorted(maps.Keys(operations)) {
+			for _, run := range []string{"/m/" + name + "/unknown", "/m/" + name + "/listed"} {
+				s.putOutside(run + "/step9/sub/f")
+				if strings.HasSuffix(run, "listed") {
+					s.sync()
+				}
+
+				s.linkOutside("step9", run+"/latest")
+				s.wait()
+				if err := operations[name](run + "/latest/sub"); err != nil {
+					s.Errorf("%s: %v", name, err)
+				}
+				s.wantStoredLink(run+"/latest", "step9")
+			}
+		}
 	})
 }
 
@@ -213,33 +364,41 @@ func TestJobsResolveSymlinks(t *testing.T) {
 	})
 }
 
-// TestMoveKeepsSymlinkThatBucketCannotHold checks that a move does not take the only stored copy of
-// a link.
-func TestMoveKeepsSymlinkThatBucketCannotHold(t *testing.T) {
+// TestMoveSymlinkBetweenStores checks that a move takes a link to a bucket, but does not take its
+// only stored copy to a store that cannot hold it.
+func TestMoveSymlinkBetweenStores(t *testing.T) {
 	b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Jobs: true})
 	directory, directoryURI, directoryErr := b.c.AddStore("nfs")
 	bucket, bucketURI, bucketErr := b.c.AddStore("bucket")
-	if err := errors.Join(directoryErr, bucketErr); err != nil {
+	plain, plainURI, plainErr := b.c.AddStore("plain")
+	if err := errors.Join(directoryErr, bucketErr, plainErr); err != nil {
 		t.Fatal(err)
 	}
 	bucket.MakeBucket()
+	plain.OmitSymlinks()
 
 	b.step("prepare", func(ctx context.Context) error {
 		return errors.Join(
 			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/nfs", URI: directoryURI}),
 			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/bucket", URI: bucketURI}),
+			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/plain", URI: plainURI}),
 			b.client.WriteFile(ctx, "/nfs/d/f", []byte("data"), client.WithParents()),
 			b.client.Symlink(ctx, "f", "/nfs/d/link"))
 	})
 
 	j := b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Move, Paths: []string{"/nfs/d"}, Target: "/bucket/d"}))
+	if _, err := directory.Peek("d/link"); admin.JobError(j) != nil || err == nil {
+		t.Errorf("the move to the bucket ended with %v; the link at its source: %v", admin.JobError(j), err)
+	}
+
+	j = b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Move, Paths: []string{"/bucket/d"}, Target: "/plain/d"}))
 	if err := admin.JobError(j); !dfs.IsKind(err, dfs.UnsupportedFeature) {
 		t.Errorf("the move ended with %v, want UnsupportedFeature", err)
 	}
 
-	_, linkErr := directory.Peek("d/link")
-	_, fileErr := bucket.Peek("d/f")
-	if linkErr != nil || fileErr != nil {
+	link, linkErr := bucket.Peek("d/link")
+	_, fileErr := plain.Peek("d/f")
+	if link.Symlink != "f" || fileErr != nil {
 		t.Errorf("the link at its source: %v; the file at its target: %v", linkErr, fileErr)
 	}
 }

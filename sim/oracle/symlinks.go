@@ -62,3 +62,12 @@ func (t *Tree) CheckRealPath(p dfs.Path, s *dfs.FileStatus, err error) error {
 	}
 	return nil
 }
+
+// CheckStoredSymlink checks that the under store and the client agree on the target of the link at
+// p. An empty target means that there is no link.
+func (t *Tree) CheckStoredSymlink(p dfs.Path, inStore, forClient string) {
+	if inStore != forClient {
+		t.Log.Report("symlinks", "client %d: the target of %s is %q, but %q in the under store", t.Client, p,
+			forClient, inStore)
+	}
+}

@@ -13,8 +13,8 @@ import (
 	"github.com/forebay/forebay/system/ufs/objectstore"
 )
 
-// MakeBucket makes a new store behave like a bucket: it has no owners, modes or symbolic links, and
-// a directory vanishes with its last entry unless Mkdir has created it.
+// MakeBucket makes a new store behave like a bucket: it has no owners or modes, a symbolic link is
+// an object, and a directory vanishes with its last entry unless Mkdir has created it.
 func (s *Store) MakeBucket() {
 	s.files.bucket = true
 	s.files.root.mode = 0
@@ -23,10 +23,23 @@ func (s *Store) MakeBucket() {
 // RenewCopies makes a bucket give each copy a new fingerprint, as GCS and Azure do.
 func (s *Store) RenewCopies() { s.renewsCopies = true }
 
+// OmitSymlinks makes a new store one that has no symbolic links, nor any other optional feature.
+func (s *Store) OmitSymlinks() { s.noSymlinks = true }
+
 // bucketHandle hides the optional interfaces of a handle, and adds ufs.Versioner.
 type bucketHandle struct {
 	ufs.Store
 	h *handle
+}
+
+// WritesSymlinks implements ufs.SymlinkWriter.
+func (bucketHandle) WritesSymlinks() {}
+
+// symlinkObject returns a symbolic link in a bucket. Unlike one in a file system, it has content.
+func symlinkObject(target string) *node {
+	data := make([]byte, ufs.SymlinkObjectBytes)
+	copy(data, target)
+	return &node{symlink: target, data: data, size: int64(len(data))}
 }
 
 // Rename implements ufs.Store with the production code for object stores, so each copy and each

@@ -139,7 +139,7 @@ func (h *handle) open(
 			return err
 		case n.dir:
 			return dfs.Errorf(dfs.IsDirectory, "open", path, "only objects can be read")
-		case n.symlink != "":
+		case !n.hasContent():
 			return ufs.ErrIsSymlink("open", path)
 		case offset < 0 || length < 0:
 			return dfs.Errorf(dfs.InvalidArgument, "open", path, "range %d+%d: both must be at least 0", offset, length)
@@ -156,11 +156,11 @@ func (h *handle) open(
 }
 
 // Create implements ufs.Store. It sends no request.
-func (h *handle) Create(ctx context.Context, path string, _ ufs.CreateOptions) (ufs.Writer, error) {
+func (h *handle) Create(ctx context.Context, path string, o ufs.CreateOptions) (ufs.Writer, error) {
 	if err := ufs.CheckFilePath("create", path); err != nil {
 		return nil, err
 	}
-	return &writer{h: h, ctx: ctx, path: path}, nil
+	return &writer{h: h, ctx: ctx, path: path, symlink: o.Symlink}, nil
 }
 
 // MeasureEnforcement implements ufs.Enforcer. It returns what the model says.

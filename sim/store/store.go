@@ -53,6 +53,7 @@ type Store struct {
 	below  map[string]*uint64 // see CountBelow
 	sent   map[string]*int64  // see CountReadBytes
 
+	noSymlinks   bool // see OmitSymlinks
 	renewsCopies bool // see RenewCopies
 
 	faultsChanged *sched.Event // set and replaced by SetFaults
@@ -201,6 +202,9 @@ func (s *Store) CountReadBytes(path string) *int64 {
 // closed.
 func (s *Store) On(n *world.Node) ufs.Store {
 	h := &handle{s: s, n: n}
+	if s.noSymlinks {
+		return struct{ ufs.Store }{h}
+	}
 	if s.files.bucket {
 		return bucketHandle{Store: h, h: h}
 	}

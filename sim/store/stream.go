@@ -82,6 +82,8 @@ type writer struct {
 	ctx  context.Context
 	path string
 	sink sink
+	// symlink is ufs.CreateOptions.Symlink.
+	symlink string
 
 	prepared  *node // set by Prepare
 	applied   bool  // a commit has taken effect, although the writer may not know that
@@ -141,7 +143,11 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 		if err := w.h.request(ctx, Create, w.path, func() error { return nil }); err != nil {
 			return "", err
 		}
+
 		w.prepared = w.sink.node()
+		if w.symlink != "" {
+			w.prepared = symlinkObject(w.symlink)
+		}
 		w.prepared.fingerprintID = w.h.s.files.nextVersion()
 		w.sink = sink{}
 	}
@@ -216,7 +222,7 @@ func (w *writer) apply(o ufs.CommitOptions) error {
 	if err := s.files.canCreate(o.Path); err != nil {
 		return err
 	}
-	if old != nil && old.symlink != "" {
+	if old != nil && !old.hasContent() {
 		return ufs.ErrIsSymlink("commit", o.Path)
 	}
 

@@ -69,12 +69,18 @@ func (n *node) entry(name string) ufs.Entry {
 	e := ufs.Entry{
 		Name: name, Dir: n.dir, Size: n.size, ModTime: n.modTime, Mode: n.mode, Owner: n.owner, Group: n.group,
 	}
-	e.Symlink = n.symlink
-	if !n.dir && n.symlink == "" {
+	if n.symlink != "" {
+		e.Symlink = n.symlink
+		e.Size = 0
+	}
+	if n.hasContent() {
 		e.Fingerprint = n.fingerprint()
 	}
 	return e
 }
+
+// hasContent reports whether n is a file, or a symbolic link in a bucket.
+func (n *node) hasContent() bool { return !n.dir && (n.symlink == "" || n.data != nil) }
 
 func (n *node) fingerprint() string { return fmt.Sprintf("%x-%d", n.fingerprintID, n.size) }
 

@@ -8,8 +8,11 @@ import (
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
+	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // linkedTree is a scratch directory with the directories a, b and a/b, and symbolic links.
@@ -17,19 +20,89 @@ type linkedTree struct {
 	u     *user.User
 	root  dfs.Path
 	model oracle.Tree
+	// bucket is mounted at root's parent. It is nil if the tree is in the cluster's own store.
+	bucket *store.Store
 }
 
-// symlinks works through random symbolic links, and then switches one during a mutation.
+// symlinks works through random symbolic links, and then switches one during a mutation. A
+// third of the trees are in a bucket of their own.
 func symlinks(ctx context.Context, u *user.User) error {
 	t := &linkedTree{u: u, root: u.Scratch(), model: oracle.Tree{Log: u.Tree.Log, Client: u.ID}}
+	if u.Rand.IntN(3) == 0 {
+		if err := t.mountBucket(ctx); err != nil {
+			return err
+		}
+	}
+
 	err := t.build(ctx)
 	for i := 0; i < 6 && err == nil; i++ {
 		err = t.step(ctx, fmt.Sprintf("f%d", i))
 	}
+
+	if err == nil {
+		err = t.switchLink(ctx)
+	}
+	if err != nil || t.bucket == nil {
+		return err
+	}
+	return t.shareBucket(ctx)
+}
+
+func (t *linkedTree) mountBucket(ctx context.Context) error {
+	mount := dfs.Root.Join("links-" + t.root.Name())
+	bucket, uri, err := t.u.Run.Cluster.AddStore(mount.Name())
 	if err != nil {
 		return err
 	}
-	return t.switchLink(ctx)
+
+	bucket.MakeBucket()
+	if t.u.Rand.IntN(2) == 0 {
+		bucket.RenewCopies()
+	}
+
+	t.bucket = bucket
+	t.root = mount.Join("tree")
+	return admin.For(t.u.Client).Mount(ctx, admin.Mount{Path: mount, URI: uri, SyncInterval: -1})
+}
+
+// shareBucket checks what another machine sees of a link that is created, switched and moved with
+// its directory. That machine then switches the link, and takes a name that is about to be linked.
+func (t *linkedTree) shareBucket(ctx context.Context) error {
+	c := t.u.Client
+	mount := string(t.root.Parent())
+	stored := func(key, want string) error {
+		e, _ := t.bucket.Peek(key) // A missing object has no target.
+		t.model.CheckStoredSymlink(t.root.Parent()+"/"+dfs.Path(key), e.Symlink, want)
+		return nil
+	}
+	link := func(target, key string) error {
+		return c.Symlink(ctx, target, mount+"/"+key, client.WithParents(), client.WithWriteType(dfs.WriteThrough))
+	}
+
+	for _, step := range []func() error{
+		func() error { return link("step9", "run/latest") },
+		func() error { return stored("run/latest", "step9") },
+		func() error { return link("step10", "run/next") },
+		func() error { return c.Rename(ctx, mount+"/run/next", mount+"/run/latest") },
+		func() error { return c.Rename(ctx, mount+"/run", mount+"/done") },
+		func() error { return cmp.Or(stored("done/latest", "step10"), stored("run/latest", "")) },
+		func() error { return t.bucket.Remove(ctx, "done/latest") },
+		func() error { return ufs.Symlink(ctx, t.bucket.On(nil), "done/latest", "step11", ufs.Attributes{}) },
+		func() error { return ufs.Symlink(ctx, t.bucket.On(nil), "done/taken", "theirs", ufs.Attributes{}) },
+		func() error { return ignoreRejection(link("ours", "done/taken")) },
+		func() error { return stored("done/taken", "theirs") },
+	} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+
+	began := t.u.Run.World.Sched.Elapsed()
+	s, err := c.Stat(ctx, mount+"/done/latest", client.WithSyncInterval(0))
+	if err == nil && t.u.Run.StoreHealthySince(began) {
+		t.model.CheckStoredSymlink(s.Path, "step11", s.Symlink())
+	}
+	return err
 }
 
 func (t *linkedTree) build(ctx context.Context) error {

@@ -74,8 +74,7 @@ func (r *State) ForeignPut(p dfs.Path, e *oracle.ForeignEntry) bool {
 		return false
 	}
 	if e.Symlink != "" {
-		linker, _ := ufs.As[ufs.Symlinker](s.Store)
-		return linker.Symlink(context.Background(), StorePath(p), e.Symlink, ufs.Attributes{}) == nil
+		return ufs.Symlink(context.Background(), s.Store, StorePath(p), e.Symlink, ufs.Attributes{}) == nil
 	}
 	return s.Put(StorePath(p), e.Content.ID(), e.Content.Size) == nil
 }
