@@ -50,7 +50,9 @@ func (s *Store) createSymlink(ctx context.Context, path, target string) (ufs.Wri
 		Headers:  map[string]string{dfs.HeaderContentType: symlinkType},
 		Metadata: map[string]string{symlinkKey: escaped},
 	}
-	return &writer{s: s, ctx: ctx, path: path, buffer: content, properties: properties, symlink: target, sealed: true}, nil
+	return &writer{
+		s: s, ctx: ctx, path: path, buffer: content, properties: properties, symlink: target, sealed: true,
+	}, nil
 }
 
 // targetOf returns the target of o, a result of Bucket.Head, or "" if o is not a valid link.
