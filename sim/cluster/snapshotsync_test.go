@@ -74,8 +74,8 @@ func TestSnapshotSurvivesUnmount(t *testing.T) {
 	r.wantReadAs("root", againFile, 0)
 }
 
-// TestFoundSnapshotWidensNoAccess checks that a public snapshot shows nobody a file that is private
-// in the mount which finds it.
+// TestFoundSnapshotWidensNoAccess checks that a public snapshot shows no user a file that is
+// private in the mount which finds it.
 func TestFoundSnapshotWidensNoAccess(t *testing.T) {
 	public := map[string]string{ufs.OptionFileMode: "644"}
 	for name, c := range map[string]struct {

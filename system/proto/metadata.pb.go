@@ -2106,7 +2106,7 @@ func (x *ListSnapshots) GetOnlyKnown() bool {
 }
 
 // AddSnapshot publishes a dataset snapshot. Only job executors send it, as the job's owner. It
-// succeeds if the snapshot exists with the same ID, and replaces a record that a sync has made of it.
+// succeeds if the snapshot exists with the same ID. It replaces a sync's record of that snapshot.
 type AddSnapshot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Snapshot      *DatasetSnapshot       `protobuf:"bytes,1,opt,name=snapshot,proto3" json:"snapshot,omitempty"`

@@ -16,7 +16,8 @@ import (
 )
 
 const (
-	// liveTimeout limits a read of a live file's cached data, which only saves a request to a store.
+	// liveTimeout limits a read of a live file's cached data, which only saves a request to a
+	// store.
 	liveTimeout = 2 * time.Second
 	// livePause is how long no such read is tried after a timeout. Snapshots work without masters.
 	livePause = 30 * time.Second

@@ -34,8 +34,8 @@ func (r *Repository) checkPrivate(ctx context.Context, own ufs.Entry) error {
 	return nil
 }
 
-// WrittenBySuperuser reports whether no other user of a file system than root and superuser can have
-// written stored, which Descriptor has returned.
+// WrittenBySuperuser reports whether no other user of a file system than root and superuser can
+// have written stored, which Descriptor has returned.
 func (r *Repository) WrittenBySuperuser(
 	ctx context.Context, stored *proto.DatasetSnapshot, superuser string,
 ) (bool, error) {

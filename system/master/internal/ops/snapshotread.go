@@ -65,8 +65,8 @@ func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
 	return s.read(v, op)
 }
 
-// needsSnapshots sets v.sync, and reports true, unless the repository in dir has just been read. The
-// read is then repeated, even if the store fails. name is that of one snapshot, or empty.
+// needsSnapshots sets v.sync, and reports true, unless the repository in dir has just been read.
+// The read is then repeated, even if the store fails. name is that of one snapshot, or empty.
 func (v *view) needsSnapshots(dir dfs.Path, name string) bool {
 	mount, _ := v.state.Mounts().Resolve(dir)
 	if mount == nil || (name != "" && !snapshot.ValidName(name)) {

@@ -107,8 +107,8 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	return refuse("it applies only to a cluster, so remove either it or STORE", "root", "master", "certs", "user")
 }
 
-// parseSnapshot sets s.uri, and the dataset snapshot that STORE or a flag selects. An empty name, as
-// from an unset variable, must not select the live files.
+// parseSnapshot sets s.uri, and the dataset snapshot that STORE or a flag selects. An empty name,
+// as from an unset variable, must not select the live files.
 func (s *storeFlags) parseSnapshot(cmd *cobra.Command, args []string) error {
 	const op, flag = "parse flags", "--snapshot"
 	named := cmd.Flags().Changed("snapshot")

@@ -58,8 +58,8 @@ type Config struct {
 	// Holders, if not nil, returns the addresses of the workers that may have a block cached. They
 	// are tried in order before the under store.
 	Holders func(context.Context, dfs.BlockID) []string
-	// ReadLive, if not nil, returns a range of a file in a dataset snapshot, if the live file has the
-	// same object and is cached. Otherwise it returns nil.
+	// ReadLive, if not nil, returns a range of a file in a dataset snapshot, if the live file has
+	// the same object and is cached. Otherwise it returns nil.
 	ReadLive func(ctx context.Context, ref *proto.FileRef, offset, length int64) []byte
 	// Adopted, if not nil, is called when a request has made an extra copy an ordinary one.
 	Adopted func(dfs.BlockID)
