@@ -196,7 +196,7 @@ func newMounted(c *client.Client, o Options) *Mounted {
 	fs := general.New(general.Config{
 		Config: cfg, Staging: stagingDir,
 		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
-		NoSymlinks: o.NoSymlinks, NoXattrs: o.NoXattrs, MinModes: o.MinModes,
+		NoSymlinks: o.NoSymlinks, NoXattrs: o.NoXattrs,
 		ReadOnly: o.ReadOnly, LocalLocks: o.LocalLocks,
 		CanMapDirect: func() bool { return m.conn.Attached() && m.conn.Supports(fuse.CAP_DIRECT_IO_ALLOW_MMAP) },
 	})
@@ -280,9 +280,6 @@ func (m *Mounted) mount() (err error) {
 // warnOfLocalFiles logs where this machine has files that may have been meant for the cluster.
 func (m *Mounted) warnOfLocalFiles() {
 	o := m.options
-	if m.conn.HidesFiles {
-		o.Log.Warn("the FUSE mount hides files in the directory beneath it; unmount it to see them", "at", m.point)
-	}
 	if count, bytes := staging.CountUnsent(disk.Real, o.StagingDir); count > 0 {
 		o.Log.Warn("an earlier FUSE mount has left writes that did not reach the cluster; "+
 			"copy what you need, and remove them", "at", o.StagingDir, "files", count, "bytes", bytes)

@@ -16,7 +16,6 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/snapshot"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 // Profile selects the semantics of a mount.
@@ -64,9 +63,6 @@ type Options struct {
 	NoSymlinks bool
 	// NoXattrs refuses to set extended attributes and ACLs, with ENOTSUP.
 	NoXattrs bool
-	// MinModes, if not nil, are the modes that files and directories would get if their metadata
-	// were lost. A request for less access, or for another owner or group, fails with EPERM.
-	MinModes *ufs.Modes
 
 	// StagingDir holds the files that are being written. The default is a per-user directory under
 	// /var/tmp. StagingBytes limits their total size, including files whose upload failed.

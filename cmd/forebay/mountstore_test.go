@@ -207,8 +207,7 @@ func TestMountStoreIsPrivate(t *testing.T) {
 	}
 }
 
-// TestMountStoreForOtherUsers checks that no access to a bucket depends on metadata that only the
-// cache holds.
+// TestMountStoreForOtherUsers checks the modes with which other users see a store.
 func TestMountStoreForOtherUsers(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "file", "shared")
@@ -216,16 +215,15 @@ func TestMountStoreForOtherUsers(t *testing.T) {
 	const mount = "forebay mount s3://data mnt --background"
 	m.ok("chmod 755 .; mkdir mnt; " + mount + "; echo x > mnt/mine; chmod 600 mnt/mine; umount mnt")
 
-	m.ok(mount + " --allow-other")
+	m.ok(mount+" --allow-other; stat -c %A mnt/file", "-rw-r--r--")
 	m.as(otherUser).fails("cat mnt/mine", "Permission denied")
 	m.as(otherUser).ok("cat mnt/file", "shared")
-	for _, line := range []string{
-		"chmod 600 mnt/file", "chown 1234 mnt/file", "chgrp 1234 mnt/file", "mkdir -m 700 mnt/private",
-		"umask 077; echo secret > mnt/private",
-	} {
-		m.fails(line, "not permitted")
-	}
-	m.ok("echo x > mnt/new; mkdir mnt/dir; chmod 755 mnt/new mnt/dir; chown root:root mnt/new")
+	m.as(otherUser).fails("touch mnt/new", "Permission denied")
+
+	m.ok("chmod 600 mnt/file")
+	m.as(otherUser).fails("cat mnt/file", "Permission denied")
+	m.ok(fmt.Sprint("chown ", otherUser, " mnt/file"))
+	m.as(otherUser).ok("cat mnt/file", "shared")
 
 	err := unix.Setxattr(m.outside("mnt/file"), "user.note", []byte("x"), 0)
 	if !errors.Is(err, unix.ENOTSUP) {
@@ -250,9 +248,7 @@ func TestMountStoreUploadsCacheOnlyFiles(t *testing.T) {
 	m.ok("mkdir mnt")
 	p := m.start("forebay mount s3://data mnt", "is mounted")
 
-	var record struct{ Master string }
-	must(t, json.Unmarshal([]byte(m.ok("cat .cache/forebay/*/mount.json")), &record))
-	m.ok("echo precious | forebay -m " + record.Master + " fs put -w MUST_CACHE - /new; umount mnt")
+	m.ok("echo precious | forebay fs put -w MUST_CACHE - mnt/new; umount mnt")
 	if code := p.wait(); code != 0 {
 		t.Fatalf("exit code %d:\n%s", code, p.output())
 	}
@@ -449,10 +445,9 @@ func TestMountStoreRefusedWrite(t *testing.T) {
 	m.ok("forebay mount s3://data mnt --background", "1 file(s) with writes")
 	m.fails("ls mnt/new", "No such file")
 
-	var record struct{ Master string }
-	must(t, json.Unmarshal([]byte(m.ok("cat .cache/forebay/*/mount.json")), &record))
-	m.fails("forebay admin doctor -m "+record.Master, "1 file(s) with writes")
-	m.ok("umount mnt")
+	m.fails("forebay admin doctor mnt", "1 file(s) with writes")
+	m.ok("forebay status mnt --json", `"unsentFiles": 1`)
+	m.fails("forebay umount mnt", "1 file(s) with writes")
 
 	b.refuseWrites.Store(true)
 	p = m.start("forebay mount s3://data mnt --staging-dir elsewhere", "is mounted")

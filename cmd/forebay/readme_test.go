@@ -80,48 +80,88 @@ func (s *shell) run(commands string) (out string) {
 	return strings.Replace(out, marker, "", 1)
 }
 
-// variable matches the parts of the quick start's output that differ between machines.
-var variable = regexp.MustCompile(`-[0-9a-f]{16}-|[0-9.]+([KMGT]i)?B|[0-9.]+`)
+// variable matches the parts of a document's output that differ between machines.
+var variable = regexp.MustCompile(`sha256:[0-9a-f]{64}|-[0-9a-f]{16}-|[0-9.]+([KMGT]i)?B|[0-9.]+`)
 
-// TestQuickStart types the README's quick start into a shell, and compares the output with the
-// README's, apart from numbers. It also checks that only the first read fetches the files.
-func TestQuickStart(t *testing.T) {
-	t.Parallel()
+// reader is an ordinary user who types the console blocks of a document into a shell.
+type reader struct {
+	*machine
+	sh    *shell
+	store string // the address of `forebay-lab store`
+}
+
+// newReader returns a reader on whose machine forebay-lab and go are installed.
+func newReader(t *testing.T) *reader {
+	t.Helper()
 	port, err := hosttest.FreePorts(1)
 	must(t, err)
-	goEnv, err := exec.Command("go", "env", "GOROOT").Output()
+	goRoot, err := exec.Command("go", "env", "GOROOT").Output()
 	must(t, err)
 
-	m := newMachine(t, root).with("GOROOT=" + strings.TrimSpace(string(goEnv)))
-	address := fmt.Sprint("127.0.0.1:", port)
-	local := strings.NewReplacer("/tmp/", m.dir+"/", "/home/ana", m.dir, "127.0.0.1:19900", address,
-		"forebay-lab store", testenv.Lab(t)+" store --listen "+address)
+	// The originals may be in a directory that only root can enter.
+	m := newMachine(t, ordinaryUser)
+	m.as(root).ok(fmt.Sprintf(`cd ../bin; mkdir goroot; mount --bind %q goroot; ln -s goroot/bin/go .
+		touch forebay-lab; mount --bind %q forebay-lab`, strings.TrimSpace(string(goRoot)), testenv.Lab(t)))
+
+	// Go's telemetry would start a process that outlives the command.
+	m = m.with("GOROOT=" + filepath.Join(m.dir, "../bin/goroot"))
+	m.ok("go telemetry off")
+	return &reader{machine: m, sh: m.shell("."), store: fmt.Sprint("127.0.0.1:", port)}
+}
+
+// step is a command of a document, with the output that the document shows.
+type step struct{ line, want string }
+
+// steps returns the commands in console blocks. Only /tmp, the home directory and the port of the
+// store are replaced, so that tests can run side by side.
+func (r *reader) steps(blocks []string) (steps []step) {
+	local := strings.NewReplacer("/tmp/", r.dir+"/", "/home/ana", r.dir, "127.0.0.1:19900", r.store,
+		"forebay-lab store", "forebay-lab store --listen "+r.store)
+	for _, text := range strings.Split("\n"+local.Replace(strings.Join(blocks, "")), "\n$ ")[1:] {
+		line, want, _ := strings.Cut(strings.TrimSpace(text), "\n")
+		steps = append(steps, step{line, want})
+	}
+	return steps
+}
+
+// enter runs a step, which must succeed and print what the document shows, apart from numbers.
+func (r *reader) enter(s step) {
+	r.t.Helper()
+	got := strings.TrimSpace(r.sh.run(s.line))
+	switch {
+	case strings.HasSuffix(s.line, "&"):
+		testenv.Until(r.t, "it prints "+s.want, func() bool { return strings.Contains(r.sh.log.output(), s.want) })
+	case strings.HasPrefix(s.line, "kill"): // The job prints what it likes.
+	case variable.ReplaceAllString(got, "N") != variable.ReplaceAllString(s.want, "N"):
+		r.t.Fatalf("%s prints:\n%s\nThe document has:\n%s", s.line, got, s.want)
+	}
+}
+
+// finish waits for the shell's jobs, and checks that nothing is mounted.
+func (r *reader) finish() {
+	r.t.Helper()
+	r.sh.run("wait; trap - EXIT")
+	r.fails("grep fuse.forebay /proc/self/mounts")
+}
+
+// TestQuickStart follows the README's quick start. It also checks that only the first read fetches
+// the files.
+func TestQuickStart(t *testing.T) {
+	t.Parallel()
+	r := newReader(t)
 	blocks := codeBlocks(t, "../../README.md", "console")[1:] // TestHuggingFaceQuickStart runs the first.
-	transcript := local.Replace(strings.Join(blocks, ""))
 
-	sh := m.shell(".")
 	var fetched []int64 // the bytes that each timed read got from the store
-	for _, step := range strings.Split("\n"+transcript, "\n$ ")[1:] {
-		line, want, _ := strings.Cut(strings.TrimSpace(step), "\n")
-		switch {
-		case strings.HasSuffix(line, "&"):
-			sh.run(line)
-			testenv.Until(t, "the store prints "+want, func() bool { return strings.Contains(sh.log.output(), want) })
+	for _, s := range r.steps(blocks) {
+		if !strings.HasPrefix(s.line, "time ") {
+			r.enter(s)
 			continue
-		case strings.HasPrefix(line, "time "):
-			fetched = append(fetched, -bytesSent(t, address))
 		}
 
-		got := strings.TrimSpace(sh.run(line))
-		if variable.ReplaceAllString(got, "N") != variable.ReplaceAllString(want, "N") &&
-			!strings.HasPrefix(line, "kill") {
-			t.Fatalf("%s prints:\n%s\nThe README has:\n%s", line, got, want)
-		}
-
-		if strings.HasPrefix(line, "time ") {
-			fetched[len(fetched)-1] += bytesSent(t, address)
-			m.ok("diff -r data store/buckets/data")
-		}
+		before := bytesSent(t, r.store)
+		r.enter(s)
+		fetched = append(fetched, bytesSent(t, r.store)-before)
+		r.ok("diff -r data store/buckets/data")
 	}
 
 	// Listings may be repeated, but they are small.
@@ -129,8 +169,7 @@ func TestQuickStart(t *testing.T) {
 		t.Errorf("the reads got %v bytes from the store, want the files only in the first of two", fetched)
 	}
 
-	sh.run("wait; trap - EXIT")
-	m.fails("grep fuse.forebay /proc/self/mounts")
+	r.finish()
 }
 
 // bytesSent returns the bytes that `forebay-lab store` has sent.
@@ -186,6 +225,11 @@ func TestThreeMachines(t *testing.T) {
 				return strings.Count(shells["m1"].run("forebay --certs certs/admin/ops admin report"), " live") == 3
 			})
 		}
+	}
+
+	// The mount supplies its certificates and its root.
+	if listed := shells["m1"].run("forebay fs ls data"); !strings.Contains(listed, "/data/greeting") {
+		t.Errorf("a local path lists:\n%s", listed)
 	}
 
 	if out != "hello\n" {

@@ -37,8 +37,8 @@ type Description struct {
 	// CacheDir is set if the daemon runs its own master and worker, as a standalone mount.
 	CacheDir   string `json:"cacheDir"`
 	StagingDir string `json:"stagingDir"`
-	Log        string `json:"log"` // "" unless the daemon logs to a file
-	Supervised bool   `json:"supervised"`
+	Log        string `json:"log"`        // "" unless the daemon logs to a file
+	Supervisor int    `json:"supervisor"` // its process ID, or 0
 
 	// These are the daemon's settings of the same names. The paths are absolute.
 	Masters   []string `json:"masters"`
@@ -59,10 +59,11 @@ type Usage struct {
 	// HitRatio is the fraction of the bytes read that the workers had cached, or nil without reads.
 	HitRatio       *float64 `json:"hitRatio"`
 	PendingUploads int      `json:"pendingUploads"`
+	PendingBytes   int64    `json:"pendingBytes"`
 	UnsentFiles    int64    `json:"unsentFiles"`
 	// UploadError is the reason why one of the pending uploads has failed, if any has.
 	UploadError string `json:"uploadError,omitempty"`
-	// Error, if set, says why only UnsentFiles is known.
+	// Error, if set, says why the other fields are incomplete.
 	Error string `json:"error,omitempty"`
 }
 

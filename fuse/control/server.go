@@ -37,10 +37,12 @@ type Server struct {
 	description Description
 	usage       func(context.Context) Usage
 	unmounted   atomic.Bool
+	watchers    atomic.Int32
 
 	clients sync.WaitGroup
-	ended   chan struct{}
-	outcome Outcome // set before ended is closed
+	running context.Context // ends in Close
+	end     context.CancelFunc
+	outcome Outcome // set before running ends
 }
 
 // Serve starts to answer requests about the mount at d.Point, which must be absolute and have no
@@ -66,7 +68,8 @@ func serve(m *Mount, d Description, usage func(context.Context) Usage) (*Server,
 		return nil, err
 	}
 
-	s := &Server{listener: listener, shared: m.shared, description: d, usage: usage, ended: make(chan struct{})}
+	s := &Server{listener: listener, shared: m.shared, description: d, usage: usage}
+	s.running, s.end = context.WithCancel(context.Background())
 	s.clients.Go(s.accept)
 	return s, nil
 }
@@ -120,8 +123,12 @@ func (s *Server) answer(conn *net.UnixConn, owner bool) {
 	}
 
 	request := strings.TrimSpace(line)
+	if request == await && owner {
+		s.watchers.Add(1)
+		defer s.watchers.Add(-1)
+	}
 	if request == measure && owner {
-		ctx, cancel := context.WithTimeout(context.Background(), measureTimeout)
+		ctx, cancel := context.WithTimeout(s.running, measureTimeout)
 		defer cancel()
 		reply.Usage = new(s.usage(ctx))
 	}
@@ -143,7 +150,7 @@ func (s *Server) awaitEnd(conn *net.UnixConn) bool {
 	}()
 
 	select {
-	case <-s.ended:
+	case <-s.running.Done():
 		return true
 	case <-left:
 		return false
@@ -157,6 +164,9 @@ func (s *Server) SetUnmounted() {
 	}
 }
 
+// IsWatched reports whether a client is waiting for the daemon to end.
+func (s *Server) IsWatched() bool { return s != nil && s.watchers.Load() > 0 }
+
 // Close tells the waiting clients the error with which the daemon ends, and stops the server.
 func (s *Server) Close(err error) {
 	if s == nil {
@@ -166,7 +176,7 @@ func (s *Server) Close(err error) {
 	if err != nil {
 		s.outcome = Outcome{Kind: dfs.KindOf(err), Message: err.Error()}
 	}
-	close(s.ended)
+	s.end()
 	_ = s.listener.Close()
 	s.clients.Wait()
 }

@@ -17,9 +17,10 @@ import (
 
 // Mount is an entry of the mount table that Forebay serves, or has served.
 type Mount struct {
-	Point  string
-	Source string
-	Owner  int // the user who mounted it
+	Point    string
+	Source   string
+	Owner    int // the user who mounted it
+	ReadOnly bool
 
 	device string
 	subdir string // the directory of the file system that is at Point; "/" unless it is a bind mount
@@ -82,6 +83,7 @@ func newTable(entries []*mountinfo.Info) *Table {
 
 func newMount(e *mountinfo.Info) *Mount {
 	m := &Mount{Point: e.Mountpoint, Source: e.Source, device: fmt.Sprintf("%d:%d", e.Major, e.Minor), subdir: e.Root}
+	m.ReadOnly = strings.HasPrefix(e.VFSOptions+",", "ro,")
 	for option := range strings.SplitSeq(e.VFSOptions, ",") {
 		if id, ok := strings.CutPrefix(option, "user_id="); ok {
 			m.Owner, _ = strconv.Atoi(id) // The kernel prints a number.

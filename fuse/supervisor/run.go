@@ -136,7 +136,7 @@ func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 func CheckMountPoint(point string) error {
 	if mountpoint.IsServed(point) {
 		return dfs.Errorf(dfs.AlreadyExists, "mount", point,
-			"a file system is already mounted there: run `umount %s` first", point)
+			"a file system is already mounted there: run `forebay umount %s` first", point)
 	}
 	if _, err := os.Stat(point); errors.Is(err, os.ErrNotExist) {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")

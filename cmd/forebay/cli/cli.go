@@ -125,6 +125,7 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 		admincmd.Command(con, conf, dialer, h), admincmd.TopCommand(con, dialer, h), configcmd.Command(con, conf),
 		configcmd.VersionCommand(con), mountcmd.Command(con, conf, dialer, h, commandLine), exitcode.Topic())
 	root.AddCommand(snapshotcmd.Command(con, dialer, h))
+	root.AddCommand(mountcmd.UnmountCommand(con), mountcmd.StatusCommand(con))
 	root.AddCommand(servercmd.Commands(con, conf, dialer, h)...)
 	root.AddCommand(mountcmd.CSICommand(con, conf, dialer), systemd.Command(h))
 	return root

@@ -35,12 +35,13 @@
 // # Signals
 //
 // The first SIGINT or SIGTERM cancels the context of Main. A command then exits with 130, and a
-// server shuts down cleanly and exits with 0. A second signal kills the process.
+// server shuts down cleanly and exits with 0. A second signal kills the process, except that
+// `forebay mount` ignores a repeated SIGTERM.
 //
 // # Adding a command
 //
-// Write a function that returns a cobra.Command and add it to its group. Use Dialer.OnPaths to
-// iterate over path arguments, and Console.NewListing, Table or PrintJSON for output. Put logic
+// Write a function that returns a cobra.Command and add it to its group. Use Dialer.OnPaths or
+// RunOn for path arguments, so that they may be local paths under a FUSE mount, and Console.NewListing, Table or PrintJSON for output. Put logic
 // that another front end could need in package client or admin. Run "make docs" to update the
 // reference.
 package cli

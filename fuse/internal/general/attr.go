@@ -51,9 +51,6 @@ func (fs *FS) SetAttr(_ <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrOut) 
 	}
 
 	defer fs.Files.Use(n).Done()
-	if err := fs.checkAccessChange(in, n); err != nil {
-		return fs.Errno(err)
-	}
 
 	if size, ok := in.GetSize(); ok {
 		var err error

@@ -91,9 +91,6 @@ func (fs *FS) Tmpfile(_ <-chan struct{}, in *fuse.CreateIn, out *fuse.CreateOut)
 	if err := fs.applyUmask(&in.InHeader, &in.Mode, in.Umask); err != nil {
 		return fs.Errno(err)
 	}
-	if err := fs.applyMinMode(&in.Mode, false); err != nil {
-		return fs.Errno(err)
-	}
 
 	n := fs.Inodes.AddTemporary()
 	f := fs.Files.Use(n)

@@ -25,7 +25,6 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/ufs"
 )
 
 // Config configures the general profile.
@@ -36,7 +35,6 @@ type Config struct {
 	Disconnected <-chan struct{}      // closed when the kernel ends the connection
 	NoSymlinks   bool
 	NoXattrs     bool
-	MinModes     *ufs.Modes // see fuse.Options
 	ReadOnly     bool
 	LocalLocks   bool        // the kernel keeps the file locks
 	CanMapDirect func() bool // see content.Config
@@ -52,7 +50,6 @@ type FS struct {
 	disconnected <-chan struct{}
 	noSymlinks   bool
 	noXattrs     bool
-	minModes     *ufs.Modes
 	readOnly     bool
 	localLocks   bool
 }
@@ -72,7 +69,7 @@ func New(cfg Config) *FS {
 	return &FS{
 		FS: base, Files: files, nodes: nodes, disconnected: cfg.Disconnected,
 		noSymlinks: cfg.NoSymlinks,
-		noXattrs:   cfg.NoXattrs, minModes: cfg.MinModes, readOnly: cfg.ReadOnly, localLocks: cfg.LocalLocks,
+		noXattrs:   cfg.NoXattrs, readOnly: cfg.ReadOnly, localLocks: cfg.LocalLocks,
 	}
 }
 

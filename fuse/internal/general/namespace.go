@@ -25,16 +25,13 @@ func (fs *FS) pathToChange(dir uint64, name string) (dfs.Path, error) {
 	return fs.Inodes.ChildPath(dir, name)
 }
 
-// prepareCreate returns the path of a new entry, and applies the umask and MinModes to its mode.
+// prepareCreate returns the path of a new entry, and applies the umask to its mode.
 func (fs *FS) prepareCreate(header *fuse.InHeader, name string, mode *uint32, umask uint32) (dfs.Path, error) {
 	path, err := fs.pathToChange(header.NodeId, name)
 	if err != nil {
 		return "", err
 	}
-	if err := fs.applyUmask(header, mode, umask); err != nil {
-		return "", err
-	}
-	return path, fs.applyMinMode(mode, *mode&syscall.S_IFMT == syscall.S_IFDIR)
+	return path, fs.applyUmask(header, mode, umask)
 }
 
 // isEmptyFile returns a test for a file that has just been created with the given mode.

@@ -34,7 +34,7 @@ func setImmutable(path string, immutable bool) (changed bool, err error) {
 		return false, err
 	}
 
-	if immutable && HasEntries(dir) {
+	if immutable && hasEntries(dir) {
 		return false, errors.New("the directory is not empty")
 	}
 
@@ -42,9 +42,8 @@ func setImmutable(path string, immutable bool) (changed bool, err error) {
 	return err == nil, err
 }
 
-// HasEntries reports whether dir, which has just been opened, is known not to be empty. dir may be
-// nil.
-func HasEntries(dir *os.File) bool {
+// hasEntries reports whether dir, which has just been opened, is known not to be empty.
+func hasEntries(dir *os.File) bool {
 	names, _ := dir.Readdirnames(1)
 	return len(names) > 0
 }

@@ -35,8 +35,6 @@ const ReadaheadBytes = 256 << 10
 type Conn struct {
 	// MayHang, if set before Serve, reports whether requests are now waiting without a time limit.
 	MayHang func() bool
-	// HidesFiles is set by Mount if the directory beneath the mount is not empty.
-	HidesFiles bool
 
 	server       *fuse.Server // sends notifications and manages backing files, but serves no requests
 	device       *os.File
@@ -52,13 +50,9 @@ func NewConn() *Conn { return &Conn{disconnected: make(chan struct{})} }
 // Mount mounts fs at point. Requests block until Serve is called.
 func (c *Conn) Mount(fs fuse.RawFileSystem, point string, options fuse.MountOptions) error {
 	c.fs, c.options = fs, options
-	beneath, _ := os.OpenFile(point, os.O_RDONLY|syscall.O_DIRECTORY, 0) // It is nil after an error.
-	defer beneath.Close()
-
 	server, err := fuse.NewServer(fs, point, &options)
 	if err == nil {
 		c.server, c.device = server, deviceOf(server)
-		c.HidesFiles = mountpoint.HasEntries(beneath)
 	}
 	return err
 }

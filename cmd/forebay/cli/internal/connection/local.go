@@ -3,6 +3,7 @@
 package connection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -37,28 +38,43 @@ func ReadMounts() (*Mounts, error) {
 	return &Mounts{Table: table, daemons: map[*control.Mount]*control.Daemon{}}, err
 }
 
-// daemon returns the daemon of m, or an error that says what to do about it.
+// MountError reports that the daemon of a FUSE mount cannot be asked.
+type MountError struct {
+	Mount  *control.Mount
+	Reason error // from control.Mount.Daemon
+}
+
+func (e MountError) Error() string { return e.Unwrap().Error() }
+
+// Unwrap returns an error that has a kind, and says what to do.
+func (e MountError) Unwrap() error {
+	kind := dfs.Unavailable
+	remedy := "see 'forebay status', and try again"
+	switch {
+	case errors.Is(e.Reason, control.ErrForeign):
+		kind = dfs.PermissionDenied
+		remedy = "run the command as that user"
+	case errors.Is(e.Reason, control.ErrDead):
+		remedy = "mount it again, or run 'forebay umount'"
+	case errors.Is(e.Reason, control.ErrUnreachable):
+		remedy = "give -m ADDRESS, and paths of the namespace"
+	}
+	return dfs.Errorf(kind, "use the FUSE mount at", e.Mount.Point, "%v: %s", e.Reason, remedy)
+}
+
+// daemon returns the daemon of m, or a MountError.
 func (ms *Mounts) daemon(ctx context.Context, m *control.Mount) (*control.Daemon, error) {
 	if d := ms.daemons[m]; d != nil {
 		return d, nil
 	}
 
-	const op = "use the FUSE mount at"
 	d, err := m.Daemon(ctx)
-	switch {
-	case err == nil:
-		ms.daemons[m] = d
-		return d, nil
-	case errors.Is(err, control.ErrForeign):
-		return nil, dfs.Errorf(dfs.PermissionDenied, op, m.Point, "%v", err)
-	case errors.Is(err, control.ErrDead):
-		return nil, dfs.Errorf(dfs.Unavailable, op, m.Point, "%v: mount it again, or run 'forebay umount'", err)
-	case errors.Is(err, control.ErrHung):
-		return nil, dfs.Errorf(dfs.Unavailable, op, m.Point, "%v: see 'forebay status', and try again", err)
-	case errors.Is(err, control.ErrUnreachable):
-		return nil, dfs.Errorf(dfs.Unavailable, op, m.Point, "%v: give -m, and paths of the namespace", err)
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), error(MountError{m, err}))
 	}
-	return nil, err
+
+	ms.daemons[m] = d
+	return d, nil
 }
 
 // Resolve is control.Resolver.Resolve with a time limit. It fails at a mount that does not answer.

@@ -125,7 +125,7 @@ under store confirms that they do not exist there.`,
 		case s.IsDir() || s.Symlink() != "" || v.NeedsJob():
 			source = s.Path
 		default:
-			return copyFile(ctx, c, s, target, opts)
+			return reportDone(con, string(source), copyFile(ctx, c, s, target, opts))
 		}
 
 		v.Spec.Target = string(target)
@@ -135,6 +135,15 @@ under store confirms that they do not exist there.`,
 		return v.Run(ctx, c, string(source))
 	})
 	return cmd
+}
+
+// reportDone returns err, the result of a change to path that needed no job. With --json, it prints
+// a success.
+func reportDone(con *console.Console, path string, err error) error {
+	if err != nil || !con.AsJSON() {
+		return err
+	}
+	return con.PrintJSON(Affected{Path: path, Files: 1})
 }
 
 // copyFile copies the file that s describes.
@@ -168,7 +177,7 @@ store. With -f it merges into an existing directory, so -fT continues a move tha
 	cmd.RunE = dialer.RunOn(operands, func(ctx context.Context, c *client.Client, args []string) error {
 		if !v.Deferred() {
 			if err := v.rename(ctx, c, args); !dfs.IsKind(err, dfs.CrossMount) {
-				return err
+				return reportDone(con, args[0], err)
 			}
 		}
 
@@ -316,20 +325,25 @@ needs no job, because a tree of any size leaves the namespace at once.`,
 	cmd.RunE = dialer.OnTargets(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 		o.Recursive = v.Recursive
 		v.Spec.Force = o.Force
-		return remove(ctx, c, v, path, o)
+		return remove(ctx, con, c, v, path, o)
 	})
 	return cmd
 }
 
 // remove removes path with one request, or with a job if it is a tree in an under store.
-func remove(ctx context.Context, c *client.Client, v *jobcmd.Verb, path dfs.Path, o client.RemoveOptions) error {
+func remove(
+	ctx context.Context, con *console.Console, c *client.Client, v *jobcmd.Verb, path dfs.Path, o client.RemoveOptions,
+) error {
 	unlessMissing := func(err error) error {
-		if o.Force && dfs.IsKind(err, dfs.NotFound) {
+		missing := o.Force && dfs.IsKind(err, dfs.NotFound)
+		if missing && con.AsJSON() {
+			return con.PrintJSON(Affected{Path: string(path)})
+		} else if missing {
 			return nil
 		}
 		return err
 	}
-	direct := func() error { return unlessMissing(c.Remove(ctx, string(path), o)) }
+	direct := func() error { return unlessMissing(reportDone(con, string(path), c.Remove(ctx, string(path), o))) }
 
 	switch {
 	case o.CacheOnly && v.Deferred():

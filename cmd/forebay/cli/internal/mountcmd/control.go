@@ -4,13 +4,16 @@ package mountcmd
 
 import (
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/control"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
@@ -18,7 +21,8 @@ import (
 
 // serveControl lets other commands find this daemon. source is the URI of a standalone mount's
 // store.
-func (d *daemon) serveControl(m *fuse.Mounted, source string) {
+func (d *daemon) serveControl(source string) {
+	m := d.mounted
 	o := m.Options()
 	cfg := d.conf.Loaded.Config
 	if d.cacheDir == "" {
@@ -27,15 +31,20 @@ func (d *daemon) serveControl(m *fuse.Mounted, source string) {
 
 	description := control.Description{
 		Point: realPath(d.point), Source: source, Root: o.Root, ReadOnly: o.ReadOnly,
-		CacheDir: d.cacheDir, StagingDir: absolute(o.StagingDir), Log: logFile(), Supervised: o.Supervisor != nil,
+		CacheDir: d.cacheDir, StagingDir: absolute(o.StagingDir), Log: logFile(),
 		Masters: cfg.Client.Masters, User: cfg.Client.User, Groups: cfg.Client.Groups,
 		Certs: absolute(cfg.Security.Certs), Cluster: cfg.Security.Cluster, TokenFile: absolute(cfg.Security.TokenFile),
+	}
+
+	if o.Supervisor != nil {
+		description.Supervisor = os.Getppid()
 	}
 
 	var err error
 	d.control, err = control.Serve(description, func(ctx context.Context) control.Usage {
 		u := control.Usage{UnsentFiles: m.UnsentFiles()}
-		if err := d.measure(ctx, o.Root, &u); err != nil {
+		err := d.withOwnClient(func(c *client.Client) error { return measure(ctx, admin.For(c), o.Root, &u) })
+		if err != nil {
 			u.Error = err.Error()
 		}
 		return u
@@ -63,9 +72,8 @@ func logFile() string {
 	return path
 }
 
-// measure asks the cluster for the state of its cache, and for the pending files below root. It
-// uses a client of its own, because that of the mount may wait forever, and is closed first.
-func (d *daemon) measure(ctx context.Context, root dfs.Path, u *control.Usage) error {
+// withOwnClient calls do with a new client. That of the mount may wait forever, and is closed first.
+func (d *daemon) withOwnClient(do func(*client.Client) error) error {
 	dialer := connection.NewDialer(d.con, d.conf, d.h)
 	defer dialer.Close()
 
@@ -73,14 +81,18 @@ func (d *daemon) measure(ctx context.Context, root dfs.Path, u *control.Usage) e
 	if err != nil {
 		return err
 	}
+	return do(c)
+}
 
-	a := admin.For(c)
+// measure asks the cluster for the state of its cache, and for the pending files below root.
+func measure(ctx context.Context, a *admin.Client, root dfs.Path, u *control.Usage) error {
 	for f, err := range a.PersistStatus(ctx, root) {
 		if err != nil {
 			return err
 		}
 
 		u.PendingUploads++
+		u.PendingBytes += f.Length
 		if f.State != proto.PendingFile_WAITING {
 			u.UploadError = f.Path + ": " + f.Reason
 		}
@@ -98,6 +110,88 @@ func (d *daemon) measure(ctx context.Context, root dfs.Path, u *control.Usage) e
 	// Ordinary users of a cluster may not ask for this.
 	if advice, err := a.CacheAdvice(ctx, 0); err == nil && advice.ReadBytes > 0 {
 		u.HitRatio = &advice.HitRatio
+	}
+	return nil
+}
+
+// probeTimeout is how long a store may take to answer before it counts as away.
+const probeTimeout = 3 * time.Second
+
+// outlastOutages calls upload, and repeats it for as long as it fails while the store at root is
+// away and `forebay umount` is waiting. Without a waiting user, the daemon must not stay forever.
+func (d *daemon) outlastOutages(root dfs.Path, upload func() error) error {
+	wasAway := true // The store may return between the last attempt and the probe.
+	for {
+		err := upload()
+		if !dfs.IsKind(err, dfs.UnderStore) || !d.control.IsWatched() {
+			return err
+		}
+
+		away := d.storeIsAway(root)
+		if !away && !wasAway {
+			return err
+		}
+		wasAway = away
+	}
+}
+
+func (d *daemon) storeIsAway(root dfs.Path) bool {
+	ctx, cancel := d.h.WithTimeout(context.Background(), probeTimeout)
+	defer cancel()
+
+	err := d.withOwnClient(func(c *client.Client) error {
+		for _, err := range c.List(ctx, string(root), client.WithSyncInterval(0)) {
+			return err
+		}
+		return nil
+	})
+	return err != nil && (ctx.Err() != nil || dfs.IsKind(err, dfs.StoreUnavailable))
+}
+
+// clusterOutcome returns what `forebay umount` must report after a cluster's mount has ended. If
+// the mount wrote back, it first waits for the files that the cluster has yet to upload.
+func (d *daemon) clusterOutcome() error {
+	o := d.mounted.Options()
+	if o.ReadOnly || !d.control.IsWatched() {
+		return nil
+	}
+
+	var err error
+	if writeType, _ := dfs.ParseWriteType(d.conf.Loaded.Config.Client.WriteType); writeType == dfs.WriteAsyncThrough {
+		err = d.outlastOutages(o.Root, func() error {
+			return d.withOwnClient(func(c *client.Client) error { return d.awaitPersisted(c, o.Root) })
+		})
+	}
+
+	for _, problem := range fuse.StagingProblems(o.StagingDir) {
+		err = errors.Join(err, dfs.Errorf(dfs.UnderStore, "unmount", d.point, "%s", problem))
+	}
+	return err
+}
+
+// awaitPersisted waits until no file below root is waiting for its upload, or until no command
+// waits for that. It returns UnderStore if the uploads that are left have failed.
+func (d *daemon) awaitPersisted(c *client.Client, root dfs.Path) error {
+	for d.control.IsWatched() {
+		time.Sleep(progressInterval)
+
+		var failed error
+		waiting := false
+		for f, err := range admin.For(c).PersistStatus(context.Background(), root) {
+			if err != nil {
+				return err
+			}
+			if f.State == proto.PendingFile_WAITING {
+				waiting = true
+				break
+			}
+			failed = dfs.Errorf(dfs.UnderStore, "upload", f.Path,
+				"it is only in the cluster's cache: %s: see 'forebay fs persist --status'", f.Reason)
+		}
+
+		if !waiting {
+			return failed
+		}
 	}
 	return nil
 }

@@ -36,8 +36,9 @@ import (
 
 const fuseMountHelp = `Make a bucket, another store or a cluster's files available to ordinary programs, by
 mounting them at POINT, an empty local directory. Mounting requires root or fusermount3
-(package fuse3). The command runs until SIGINT, SIGTERM or "fusermount3 -u POINT". After a
-signal, it keeps serving until applications have closed their files.
+(package fuse3). The command runs until SIGINT, SIGTERM or "forebay umount POINT". After a
+signal, it keeps serving until applications have closed their files. "forebay status" shows
+your mounts, and commands such as "forebay fs load" accept paths below POINT.
 
 STORE begins with s3://, gs://, az://, swift:// or hdfs://, or is a directory. It needs no
 cluster: the command runs a master and a worker that only you can use. They keep a cache in
@@ -51,15 +52,19 @@ It is mounted read-only, at the revision's current commit. HF_TOKEN and HF_ENDPO
 Without STORE, the command mounts the namespace of a running cluster.
 
 Writes go to a local staging directory. They are uploaded when close() or fsync()
-returns, and usually within 25 seconds even if the file stays open. Other mounts see them
-when they next open the file.
+returns, and usually within 25 seconds even if the file stays open.
 
 With --write-back, close() and fsync() wait only for the cache, and the store gets the file a
 few seconds later. That suits logs that are closed often. If the cache's disk is lost before
-then, so are those writes. Unmounting a STORE waits for the uploads.
+then, so are those writes. "forebay umount" waits for the uploads.
 
-File locks (flock, fcntl) apply across all mounts and cost about 20 µs each. If only this
-mount uses a database, --local-locks leaves locking to the kernel, which is faster.
+The mounts of one cluster see each other's writes when they next open the file, and share
+their file locks (flock, fcntl). Mounts of a STORE share nothing but the store, even on one
+machine: they see each other's writes within the --sync interval, and their locks do not
+exclude each other.
+
+A lock costs about 20 µs. If only this mount uses a database, --local-locks leaves locking to
+the kernel, which is faster.
 
 If the process that serves the mount (the FUSE daemon) dies, a parent process restarts it.
 Open files stay valid, but locks are lost. Before Linux 6.9, applications must reopen their
@@ -164,25 +169,24 @@ func Command(
 				commandLine = WithFlag(commandLine, "--protect=false")
 			}
 
+			if !supervisor.IsChild(conf.Environ) {
+				warnOfHiddenFiles(con, point)
+			}
+			if !background {
+				ignoreRepeatedSIGTERM()
+			}
+
 			if !background && !restart {
 				o.Supervisor, err = supervisor.Inherit(conf.Environ)
 				if err != nil {
 					return err
 				}
 
-				if o.Supervisor != nil {
-					ignoreRepeatedSIGTERM(cmd.Context())
-				}
-
 				d := &daemon{
 					con: con, conf: conf, dialer: dialer, h: h,
 					point: point, endpoint: endpoint, options: o, wait: wait,
 				}
-				defer func() { d.control.Close(err) }()
-				if store.uri != "" {
-					return d.serveStore(cmd.Context(), store)
-				}
-				return d.serve(cmd.Context(), string(o.Root), nil)
+				return d.run(cmd.Context(), store)
 			}
 
 			// Check only here: a daemon that is restarted later must wait for the masters.
@@ -262,18 +266,31 @@ func Command(
 	return cmd
 }
 
-// repeatWindow is how long after the first signal a supervised daemon ignores SIGTERM.
-const repeatWindow = 2 * time.Second
+// ignoreRepeatedSIGTERM keeps a second SIGTERM from killing the process, which would lose unflushed
+// writes and leave a dead mount. Service managers repeat that signal, and when the supervisor is
+// killed, the kernel can send the daemon one for each of the supervisor's threads.
+func ignoreRepeatedSIGTERM() { signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM) }
 
-// ignoreRepeatedSIGTERM makes SIGTERM count only once until repeatWindow after ctx ends. When the
-// supervisor is killed, the kernel can send the daemon one SIGTERM for each of the supervisor's
-// threads. The second would kill the daemon, which would lose unflushed writes.
-func ignoreRepeatedSIGTERM(ctx context.Context) {
-	ignored := make(chan os.Signal, 1)
-	signal.Notify(ignored, syscall.SIGTERM)
-	context.AfterFunc(ctx, func() {
-		time.AfterFunc(repeatWindow, func() { signal.Stop(ignored) })
-	})
+// warnOfHiddenFiles tells the user if a mount at point would hide files.
+func warnOfHiddenFiles(con *console.Console, point string) {
+	// An earlier FUSE mount there may hang. It is refused or replaced later.
+	path := realPath(point)
+	if table, err := control.ReadTable(); err == nil {
+		if m := table.Containing(path); m != nil && m.Point == path {
+			return
+		}
+	}
+
+	dir, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return // Mounting reports it.
+	}
+	defer dir.Close()
+
+	if names, _ := dir.Readdirnames(1); len(names) > 0 {
+		fmt.Fprintf(con.Err, "forebay: warning: %s is not empty: the mount hides its files until it is unmounted\n",
+			console.Escape(point))
+	}
 }
 
 // ChildExitCode returns the exit code of a child process, if err reports its exit.
@@ -313,7 +330,26 @@ type daemon struct {
 	wait     time.Duration // how long the cluster or the store may take to come up
 
 	cacheDir string          // "" unless the daemon runs the servers of a store
-	control  *control.Server // nil until the file system is mounted
+	mounted  *fuse.Mounted   // nil until the file system is mounted
+	control  *control.Server // likewise
+}
+
+// run serves the mount until it ends, and tells `forebay umount` the outcome.
+func (d *daemon) run(ctx context.Context, store storeFlags) error {
+	if store.uri != "" {
+		err := d.serveStore(ctx, store)
+		d.control.Close(err)
+		return err
+	}
+
+	if err := d.serve(ctx, string(d.options.Root), nil); err != nil {
+		d.control.Close(err)
+		return err
+	}
+
+	d.options.Supervisor.DisableRestart()
+	d.control.Close(d.clusterOutcome())
+	return nil
 }
 
 var startBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: .5}
@@ -427,7 +463,8 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
 	}
 
-	d.serveControl(m, source)
+	d.mounted = m
+	d.serveControl(source)
 	supervisor.NotifyReady(conf.Environ)
 	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", source, point) // scripts wait for this line
 	if reason := m.Passthrough(); reason == nil {

@@ -31,6 +31,16 @@ func Command(*console.Console, *settings.Loader, *connection.Dialer, host.Host, 
 		"use `forebay fs` or a gateway instead")
 }
 
+// UnmountCommand returns a umount command that fails on this system.
+func UnmountCommand(*console.Console) *cobra.Command {
+	return linuxOnly("umount", "Unmount a FUSE mount, and wait for its uploads", "there are no FUSE mounts here")
+}
+
+// StatusCommand returns a status command that fails on this system.
+func StatusCommand(*console.Console) *cobra.Command {
+	return linuxOnly("status", "Show your FUSE mounts", "for a cluster, use `forebay admin report`")
+}
+
 // ChildExitCode reports false, because no command starts a child process on this system.
 func ChildExitCode(error) (int, bool) { return 0, false }
 

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -40,7 +41,6 @@ type storeFlags struct {
 	// These fields are set by parse.
 	uri        string // "" for a FUSE mount of a cluster
 	options    map[string]string
-	modes      ufs.Modes // from options
 	cacheBytes int64
 }
 
@@ -91,8 +91,7 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 		return err
 	}
 
-	s.modes, err = ufs.ParseModes(s.options)
-	if err != nil {
+	if _, err := ufs.ParseModes(s.options); err != nil {
 		return err
 	}
 
@@ -220,9 +219,6 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	// Refuse what only the cache would hold, because a cache may be discarded.
 	o.NoXattrs = true
 	o.NoSymlinks = strings.HasPrefix(store.Dir.Record.Store, "hdfs:")
-	if o.AllowOther && !store.Dir.Record.POSIX {
-		o.MinModes = &s.modes
-	}
 
 	if !cfg.Resuming {
 		describe(d.con, store.Dir)
@@ -236,9 +232,12 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	}
 
 	o.Supervisor.DisableRestart()
-	err = store.Persist(context.WithoutCancel(ctx), func(files int) {
-		fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI)
-	})
+	var reported sync.Once
+	report := func(files int) {
+		reported.Do(func() { fmt.Fprintf(d.con.Err, "forebay: uploading %d pending file(s) to %s\n", files, cfg.URI) })
+	}
+
+	err = d.outlastOutages(dfs.Root, func() error { return store.Persist(context.WithoutCancel(ctx), report) })
 	unsent := checkUnsent(store.Dir, o.StagingDir) // Close lets another FUSE mount claim the directory.
 	return errors.Join(err, unsent, store.Close())
 }

@@ -470,7 +470,7 @@ func (s *Store) attach(ctx context.Context, m admin.Mount, posix bool) error {
 			m.ReadOnly = false // The uploads go on. The kernel still refuses all changes.
 			s.Dir.Record.Stuck = fmt.Sprintf("%d file(s) of an earlier run are only in %s, and this mount shows them "+
 				"instead of the store's; %s failed with: %s; to reach this mount with 'forebay fs', add -m %s",
-				stuck.files, s.Dir.Path, stuck.example.Path, stuck.example.Reason, s.cluster.Masters()[0])
+				stuck.files, s.Dir.Path, stuck.example.Path, stuck.example.Reason, s.cfg.MountPoint)
 		}
 	}
 	return a.UpdateMount(ctx, m.Path, updateTo(m, mounts[i]))
