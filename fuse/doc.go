@@ -25,7 +25,7 @@
 //
 // # Packages
 //
-// This package wires the following ones together. Except for supervisor they are under internal/,
+// This package wires the following ones together. Except for supervisor and control they are under internal/,
 // and each depends only on those listed after it.
 //
 //	general      requests of the general profile
@@ -42,6 +42,7 @@
 //	sparse       the ranges that a staging copy does not store
 //	kernelcache  long kernel timeouts under cache leases, and their invalidation
 //	supervisor   the parent process that keeps a mount alive across crashes
+//	control      how commands find a mount, and ask its daemon
 //	handle       the table of open files and directories
 //	inode        the table of nodes and their paths
 //	identity     users, groups and ACL encoding

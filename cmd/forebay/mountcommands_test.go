@@ -103,7 +103,9 @@ func TestLocalPathsOfCluster(t *testing.T) {
 	configured.fails("forebay fs test /set/f")
 
 	m.ok("forebay status mnt", "/set", "mounted", "staging/mount.log")
-	m.ok("forebay umount mnt")
+	configured.ok("forebay umount mnt; mkdir store; forebay fs mount /store ~/store")
+	configured.ok("forebay mount mnt --write-back --staging-dir staging --background")
+	m.ok("echo late > mnt/store/file; forebay umount mnt; cat store/file", "late")
 }
 
 // mountStatus has the fields of `forebay status --json` that the tests check.
@@ -136,6 +138,7 @@ func TestUnmountWaitsForUploads(t *testing.T) {
 
 	b.refuseWrites.Store(true)
 	m.ok("echo precious > mnt/new")
+
 	testenv.Eventually(t, "the status is complete", func() error {
 		s := m.status()
 		if s.State != "mounted" || s.Store != "s3://data" || s.PendingUploads != 1 || s.UsedBytes == 0 ||
@@ -144,6 +147,7 @@ func TestUnmountWaitsForUploads(t *testing.T) {
 		}
 		return nil
 	})
+
 	m.fails("forebay umount mnt", "1 file(s) are only in")
 	m.noProcessIsLeft()
 
@@ -179,6 +183,7 @@ func TestCommandsOnBrokenMount(t *testing.T) {
 	m.fails("forebay umount mnt", "stays mounted")
 
 	m.signal(syscall.SIGSTOP, m.processes()...)
+	m.signal(syscall.SIGKILL, m.daemon()) // It would unmount if the supervisor died first.
 	m.signal(syscall.SIGKILL, m.processes()...)
 	m.awaitNoProcess()
 	m.ok("forebay status; forebay status mnt/dir", "dead")
@@ -240,21 +245,22 @@ const ordinaryTools = `src=$(mktemp -d); trap 'rm -r $src' EXIT; export HOME=$sr
 func TestOrdinaryToolsForOtherUsers(t *testing.T) {
 	t.Parallel()
 	testenv.NeedPrograms(t, "git")
-	for _, kind := range []string{"standalone", "cluster"} {
+
+	for kind, mounter := range map[string]int{"standalone": ordinaryUser, "cluster": root} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			b := newBucket(t)
-			m := newMachine(t, ordinaryUser).with(b.variables()...)
+			m := newMachine(t, mounter).with(b.variables()...)
 			mount := "forebay mount s3://data mnt --background --allow-other --sync 0s"
 			m.as(root).ok("echo user_allow_other > fuse.conf; mount --bind fuse.conf /etc/fuse.conf")
 			if kind == "cluster" {
-				m = m.as(root).up()
+				m = m.up()
 				m.ok("forebay fs mount /data s3://data --sync 0s -O server_auth=true -O endpoint=" + b.endpoint)
 				mount = "forebay mount mnt --root /data --background --allow-other --staging-dir staging"
 			}
 
 			other := m.as(otherUser)
-			m.ok("mkdir mnt; " + mount + "; chmod 1777 mnt")
+			m.ok("chmod 755 .; mkdir mnt; " + mount + "; chmod 1777 mnt")
 			m.ok(ordinaryTools)
 			other.ok(ordinaryTools)
 

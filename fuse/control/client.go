@@ -83,7 +83,7 @@ func (m *Mount) Daemon(ctx context.Context) (*Daemon, error) {
 }
 
 // Finishing returns the daemons of this user whose mounts are gone, but which are still uploading
-// or stopping. It leaves out those that do not answer, and the daemons of t's mounts.
+// or stopping. It leaves out those that do not answer, and those of other mount namespaces.
 func (t *Table) Finishing(ctx context.Context) (daemons []*Daemon) {
 	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
@@ -106,12 +106,18 @@ func (t *Table) Finishing(ctx context.Context) (daemons []*Daemon) {
 	}
 
 	for range all {
-		if d := <-answers; d.Unmounted {
+		if d := <-answers; d.Unmounted && sharesMountNamespace(d.PID) {
 			daemons = append(daemons, d)
 		}
 	}
 	slices.SortFunc(daemons, func(a, b *Daemon) int { return strings.Compare(a.Point, b.Point) })
 	return daemons
+}
+
+func sharesMountNamespace(pid int) bool {
+	own, _ := os.Readlink("/proc/self/ns/mnt") // It is "" after an error.
+	other, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid))
+	return err == nil && other == own
 }
 
 // sockets returns the names of the Unix sockets that start with prefix, in descending order.

@@ -127,6 +127,7 @@ func (s *Server) answer(conn *net.UnixConn, owner bool) {
 		s.watchers.Add(1)
 		defer s.watchers.Add(-1)
 	}
+
 	if request == measure && owner {
 		ctx, cancel := context.WithTimeout(s.running, measureTimeout)
 		defer cancel()

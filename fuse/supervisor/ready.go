@@ -3,7 +3,6 @@ package supervisor
 import (
 	"crypto/rand"
 	"net"
-	"slices"
 	"strings"
 	"time"
 )
@@ -12,13 +11,6 @@ import (
 // a secret to send there. The mount starts to answer earlier, while the daemon still accesses it
 // and an unmount would fail.
 const readyVariable = "_FOREBAY_READY"
-
-// IsChild reports whether Background or Run has started the process with this environment.
-func IsChild(environ []string) bool {
-	return slices.ContainsFunc(environ, func(entry string) bool {
-		return strings.HasPrefix(entry, readyVariable+"=") || strings.HasPrefix(entry, keysVariable+"=")
-	})
-}
 
 // NotifyReady tells Background that the mount is set up. It does nothing in a foreground mount.
 func NotifyReady(environ []string) {

@@ -33,7 +33,9 @@ func Command(con *console.Console, dialer *connection.Dialer, h host.Host) *cobr
 		Long: `Submit and manage jobs. A job applies one operation to whole directory trees. It runs on the workers,
 and survives worker failures and master failover without repeating finished work.
 
-The commands 'forebay fs load', 'free', 'persist', 'cp', 'mv' and 'rm' submit most jobs.`,
+The commands 'forebay fs load', 'free', 'persist', 'cp', 'mv' and 'rm' submit most jobs. For the jobs
+of a FUSE mount, run the command in the mount, or give -m with its path. If you have only one mount
+and no cluster, neither is needed.`,
 		Example: "  forebay fs load /dataset --background\n  forebay job ls\n  forebay job watch 1",
 	}, jobSubmitCommand(con, dialer, h),
 		jobListCommand(con, dialer, "ls", "List queued, running and paused jobs", false),

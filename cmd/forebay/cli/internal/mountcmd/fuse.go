@@ -169,9 +169,6 @@ func Command(
 				commandLine = WithFlag(commandLine, "--protect=false")
 			}
 
-			if !supervisor.IsChild(conf.Environ) {
-				warnOfHiddenFiles(con, point)
-			}
 			if !background {
 				ignoreRepeatedSIGTERM()
 			}
@@ -216,7 +213,7 @@ func Command(
 				if store.uri != "" {
 					return mountStoreInBackground(cmd.Context(), con, child, store)
 				}
-				return supervisor.Background(cmd.Context(), child, o.StagingDir)
+				return startInBackground(cmd.Context(), con, child, o.StagingDir)
 			}
 
 			child.Args = WithFlag(commandLine, "--restart=false")
@@ -271,26 +268,38 @@ func Command(
 // killed, the kernel can send the daemon one for each of the supervisor's threads.
 func ignoreRepeatedSIGTERM() { signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM) }
 
-// warnOfHiddenFiles tells the user if a mount at point would hide files.
-func warnOfHiddenFiles(con *console.Console, point string) {
-	// An earlier FUSE mount there may hang. It is refused or replaced later.
+// hiddenFilesWarning returns a line for the user if a mount at point would hide files, or else "".
+func hiddenFilesWarning(point string) string {
+	// A mount that is there already may have no daemon. It is replaced or refused.
 	path := realPath(point)
 	if table, err := control.ReadTable(); err == nil {
 		if m := table.Containing(path); m != nil && m.Point == path {
-			return
+			return ""
 		}
 	}
 
 	dir, err := os.OpenFile(path, os.O_RDONLY|syscall.O_DIRECTORY, 0)
 	if err != nil {
-		return // Mounting reports it.
+		return "" // Mounting reports it.
 	}
 	defer dir.Close()
 
-	if names, _ := dir.Readdirnames(1); len(names) > 0 {
-		fmt.Fprintf(con.Err, "forebay: warning: %s is not empty: the mount hides its files until it is unmounted\n",
-			console.Escape(point))
+	if names, _ := dir.Readdirnames(1); len(names) == 0 {
+		return ""
 	}
+	return fmt.Sprintf("forebay: warning: %s is not empty: the mount hides its files until it is unmounted\n",
+		console.Escape(point))
+}
+
+// startInBackground returns once child has mounted. It repeats the warning that child has logged.
+func startInBackground(ctx context.Context, con *console.Console, child supervisor.Daemon, logDir string) error {
+	warning := hiddenFilesWarning(child.MountPoint)
+	if err := supervisor.Background(ctx, child, logDir); err != nil {
+		return err
+	}
+
+	fmt.Fprint(con.Err, warning)
+	return nil
 }
 
 // ChildExitCode returns the exit code of a child process, if err reports its exit.
@@ -452,6 +461,10 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 		if err := d.retryWhileDown(ctx, func() error { return checkRoot(ctx, c, &o) }); err != nil {
 			return err
 		}
+	}
+
+	if !o.Supervisor.Resuming() {
+		fmt.Fprint(con.Err, hiddenFilesWarning(point))
 	}
 
 	m, err := fuse.Mount(c, point, o)

@@ -121,6 +121,7 @@ func statuses(ctx context.Context, mounts []*control.Mount, finishing []*control
 			}
 		})
 	}
+
 	for i, d := range finishing {
 		asking.Go(func() { all[len(mounts)+i] = daemonStatus(ctx, d.Point, d) })
 	}

@@ -159,7 +159,7 @@ func mountStoreInBackground(ctx context.Context, con *console.Console, child sup
 	if err := cachedir.MakeRoot(root); err != nil {
 		return err
 	}
-	if err := supervisor.Background(ctx, child, root); err != nil {
+	if err := startInBackground(ctx, con, child, root); err != nil {
 		return err
 	}
 
