@@ -25,8 +25,8 @@
 //
 // # Packages
 //
-// This package wires the following ones together. Except for supervisor and control they are under internal/,
-// and each depends only on those listed after it.
+// This package wires the following ones together. Except for supervisor and control they are
+// under internal/, and each depends only on those listed after it.
 //
 //	general      requests of the general profile
 //	dataset      requests of the dataset profile

@@ -53,6 +53,7 @@ var exempt = map[string]string{
 	"system/ufs/hdfs":                "it wraps colinmarc/hdfs",
 	"system/ufs/drivers":             "it reads the files that the options of those drivers refer to",
 	"fuse":                           "it connects a file system to the real kernel",
+	"fuse/control":                   "it finds real mounts, and talks to their processes",
 	"fuse/csi":                       "it runs real mounts",
 	"fuse/supervisor":                "it runs real processes",
 	"fuse/internal/server":           "it serves the real kernel",

@@ -192,7 +192,7 @@ func TestCommandsOnBrokenMount(t *testing.T) {
 	m.noProcessIsLeft()
 }
 
-// TestRepeatedSIGTERM checks that a busy mount survives any number of signals, and then ends cleanly.
+// TestRepeatedSIGTERM checks that a busy mount survives several signals, and then ends cleanly.
 func TestRepeatedSIGTERM(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, ordinaryUser)

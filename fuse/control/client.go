@@ -60,7 +60,7 @@ func (m *Mount) Daemon(ctx context.Context) (*Daemon, error) {
 			}
 		}
 
-		// No daemon listens, so the kernel must tell a dead mount from one whose daemon is starting.
+		// Only the kernel can tell a dead mount from one whose daemon is starting.
 		if stale == nil && limited.Err() == nil {
 			stale = make(chan bool, 1)
 			go func() { stale <- mountpoint.IsStale(m.Point) }()

@@ -41,7 +41,7 @@
 // # Adding a command
 //
 // Write a function that returns a cobra.Command and add it to its group. Use Dialer.OnPaths or
-// RunOn for path arguments, so that they may be local paths under a FUSE mount, and Console.NewListing, Table or PrintJSON for output. Put logic
-// that another front end could need in package client or admin. Run "make docs" to update the
-// reference.
+// RunOn for path arguments, so that they may be local paths under a FUSE mount, and
+// Console.NewListing, Table or PrintJSON for output. Put logic that another front end could need in
+// package client or admin. Run "make docs" to update the reference.
 package cli

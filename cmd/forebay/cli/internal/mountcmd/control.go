@@ -72,7 +72,7 @@ func logFile() string {
 	return path
 }
 
-// withOwnClient calls do with a new client. That of the mount may wait forever, and is closed first.
+// withOwnClient calls do with a new client. The mount's may wait forever, and is closed first.
 func (d *daemon) withOwnClient(do func(*client.Client) error) error {
 	dialer := connection.NewDialer(d.con, d.conf, d.h)
 	defer dialer.Close()

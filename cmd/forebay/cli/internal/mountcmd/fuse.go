@@ -169,10 +169,6 @@ func Command(
 				commandLine = WithFlag(commandLine, "--protect=false")
 			}
 
-			if !background {
-				ignoreRepeatedSIGTERM()
-			}
-
 			if !background && !restart {
 				o.Supervisor, err = supervisor.Inherit(conf.Environ)
 				if err != nil {
@@ -216,6 +212,7 @@ func Command(
 				return startInBackground(cmd.Context(), con, child, o.StagingDir)
 			}
 
+			ignoreRepeatedSIGTERM()
 			child.Args = WithFlag(commandLine, "--restart=false")
 			return supervisor.Run(cmd.Context(), h, child)
 		},
@@ -476,6 +473,7 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
 	}
 
+	ignoreRepeatedSIGTERM()
 	d.mounted = m
 	d.serveControl(source)
 	supervisor.NotifyReady(conf.Environ)
