@@ -162,7 +162,7 @@ func TestUnmountWaitsForUploads(t *testing.T) {
 	}
 
 	// Without a waiting command, the daemon would give up during this time.
-	m.ok("sleep 12; forebay status", "unmounting")
+	m.ok("sleep 25; forebay status", "unmounting")
 	b.down.Store(false)
 	if code := second.wait(); code != 0 {
 		t.Fatalf("exit code %d:\n%s", code, second.output())

@@ -15,6 +15,7 @@ import (
 	"github.com/forebay/forebay/fuse/control"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -135,17 +136,20 @@ func (d *daemon) outlastOutages(root dfs.Path, upload func() error) error {
 	}
 }
 
+// storeIsAway reports whether a listing of root has to wait for its store.
 func (d *daemon) storeIsAway(root dfs.Path) bool {
 	ctx, cancel := d.h.WithTimeout(context.Background(), probeTimeout)
 	defer cancel()
 
-	err := d.withOwnClient(func(c *client.Client) error {
-		for _, err := range c.List(ctx, string(root), client.WithSyncInterval(0)) {
-			return err
+	away := false
+	_ = d.withOwnClient(func(c *client.Client) error { // Any other failure is not an outage.
+		for range c.List(ctx, string(root), client.WithSyncInterval(0)) {
+			break
 		}
+		away = ctx.Err() != nil || fuseclient.For(c).StoreOutage() != nil
 		return nil
 	})
-	return err != nil && (ctx.Err() != nil || dfs.IsKind(err, dfs.StoreUnavailable))
+	return away
 }
 
 // clusterOutcome returns what `forebay umount` must report after a cluster's mount has ended. If

@@ -46,7 +46,7 @@ func StatusCommand(con *console.Console) *cobra.Command {
   unreachable  its daemon is in another network namespace, as in a container
   foreign      it belongs to another user, and does not admit you
 
-The hit ratio is the share of bytes that the workers had cached, since they started. It leaves out
+The hit ratio is the share of bytes that the workers had cached or prefetched. It leaves out
 the reads that the kernel has served. Pending uploads are on their way to the store. Unsent files
 hold writes that have failed, and need your attention. For a mount of a cluster, the cache, the hit
 ratio and the pending uploads are those of the cluster.
