@@ -83,6 +83,16 @@ func (s *shell) run(commands string) (out string) {
 // variable matches the parts of a document's output that differ between machines.
 var variable = regexp.MustCompile(`sha256:[0-9a-f]{64}|-[0-9a-f]{16}-|[0-9.]+([KMGT]i)?B|[0-9.]+`)
 
+// accounts matches the document's user, and the test's user and group.
+var accounts = regexp.MustCompile(`\b(ana|nobody|nogroup)\b`)
+
+// normalize removes what differs between machines from a command's output, with the widths of
+// columns.
+func normalize(output string) string {
+	output = accounts.ReplaceAllString(variable.ReplaceAllString(output, "N"), "USER")
+	return strings.Join(strings.Fields(output), " ")
+}
+
 // reader is an ordinary user who types the console blocks of a document into a shell.
 type reader struct {
 	*machine
@@ -132,7 +142,7 @@ func (r *reader) enter(s step) {
 	case strings.HasSuffix(s.line, "&"):
 		testenv.Until(r.t, "it prints "+s.want, func() bool { return strings.Contains(r.sh.log.output(), s.want) })
 	case strings.HasPrefix(s.line, "kill"): // The job prints what it likes.
-	case variable.ReplaceAllString(got, "N") != variable.ReplaceAllString(s.want, "N"):
+	case normalize(got) != normalize(s.want):
 		r.t.Fatalf("%s prints:\n%s\nThe document has:\n%s", s.line, got, s.want)
 	}
 }
@@ -169,6 +179,24 @@ func TestQuickStart(t *testing.T) {
 		t.Errorf("the reads got %v bytes from the store, want the files only in the first of two", fetched)
 	}
 
+	r.finish()
+}
+
+// TestReproducibleTraining follows that guide, on the bucket of the quick start.
+func TestReproducibleTraining(t *testing.T) {
+	t.Parallel()
+	r := newReader(t)
+	startStore := codeBlocks(t, "../../README.md", "console")[1]
+	guide := codeBlocks(t, "../../docs/guide/reproducible-training.md", "console")
+	for _, s := range r.steps(append([]string{startStore}, guide...)) {
+		r.enter(s)
+	}
+
+	if out := r.sh.run("forebay snapshot create s3://data all 2>&1 || true"); !strings.Contains(out, "no ETag") {
+		t.Errorf("the snapshot of files that were put into the server's directory prints:\n%s", out)
+	}
+
+	r.sh.run("kill %1")
 	r.finish()
 }
 

@@ -276,6 +276,6 @@ func (c *creation) abandon(ctx context.Context) {
 		err = c.sweep(ctx, c.source)
 	}
 	if err != nil {
-		c.warnUnswept(err)
+		c.warnUnswept(c.Record.Repository, err)
 	}
 }

@@ -41,7 +41,7 @@ func (s *Step) remove(ctx context.Context) (err error) {
 		err = s.sweep(ctx, s.Record.Source)
 	}
 	if err != nil {
-		s.warnUnswept(err)
+		s.warnUnswept(s.Record.Repository, err)
 	}
 	return ctx.Err()
 }
@@ -94,9 +94,8 @@ func (s *Step) removeDescriptor(ctx context.Context) error {
 	return err
 }
 
-func (s *Step) warnUnswept(err error) {
-	s.Warn(fmt.Sprintf("unused chunks and copies may remain: run 'forebay snapshot prune %s' later (%v)",
-		s.Record.Repository, err))
+func (s *Step) warnUnswept(place string, err error) {
+	s.Warn(fmt.Sprintf("unused chunks and copies may remain: run 'forebay snapshot prune %s' later (%v)", place, err))
 }
 
 // cleanUp removes what an interrupted creation has written.
@@ -148,7 +147,12 @@ func (s *Step) prune(ctx context.Context) error {
 	}
 
 	s.Phase = finished
-	return s.sweep(ctx, spec.Source)
+	err := s.sweep(ctx, spec.Source)
+	if err != nil && spec.Name != "" { // The snapshot is gone, as asked.
+		s.warnUnswept(spec.Repository, err)
+		return ctx.Err()
+	}
+	return err
 }
 
 // removeStored removes the descriptor with the job's name, unless this cluster has that snapshot.

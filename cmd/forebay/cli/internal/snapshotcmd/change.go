@@ -53,6 +53,10 @@ func (s commands) submits(cmd *cobra.Command, kind string, repositoryFlags ...st
 			return err
 		}
 
+		if kind == job.RemoveSnapshot && t.temporary != nil { // This cluster has no readers to wait for.
+			kind = job.PruneSnapshots
+		}
+
 		f.Repository = t.repository
 		f.Copy = cmd.Flags().Changed("copy-to")
 		j, err := admin.For(t.client).SubmitJob(ctx, f.Job(kind, t.dir, cmp.Or(t.names...)))
@@ -165,8 +169,8 @@ func (s commands) remove() *cobra.Command {
 		Use: "rm DIR NAME", Short: "Remove a dataset snapshot",
 		Args: cobra.ExactArgs(2), ValidArgsFunction: s.complete(1),
 		Long: `Remove a dataset snapshot, and the manifest chunks and copies that no other snapshot uses. Your own
-objects and their versions are never removed. The command waits ten seconds for the readers' leases,
-and can be repeated if it was interrupted. You must own the snapshot or DIR.
+objects and their versions are never removed. With a path, you must own the snapshot or DIR, and the
+command waits ten seconds for the readers' leases. It can be repeated if it was interrupted.
 
 All mounts and clusters lose the snapshot. The exception is one from 'forebay snapshot import', which
 only this cluster forgets.`,
