@@ -13,9 +13,6 @@ import (
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
-// masterFlag gives a command the address of the machine's only standalone mount.
-const masterFlag = ` -m $(sed -n 's/.*"master": "\(.*\)".*/\1/p' .cache/forebay/*/mount.json)`
-
 // withKey returns m with the variables for a key of server.
 func withKey(m *machine, server *s3fake.Server, key string) *machine {
 	return m.with("AWS_ENDPOINT_URL="+server.Options()["endpoint"], "AWS_REGION=us-east-1",
@@ -54,12 +51,13 @@ func TestMountStoreNewKey(t *testing.T) {
 	m.ok("mkdir mnt")
 
 	p := withKey(m, server, "old").start(mount+" --write-back", "is mounted")
-	m.ok(readAll + "; chmod +x mnt/open/a mnt/unreadable/a; echo mine > mnt/pending; forebay fs pin /open/a" + masterFlag)
+	m.ok(readAll + "; chmod +x mnt/open/a mnt/unreadable/a; chmod 600 mnt/hidden/a mnt/unlisted/a")
+	m.ok("echo mine > mnt/pending; forebay fs pin mnt/open/a")
 	m.crash(p)
 
 	gets.Store(0)
 	withKey(m, server, "new").ok(mount + " --background")
-	m.ok(readAll+"; test -x mnt/open/a; forebay fs stat --json /open/a"+masterFlag, `"pinned": true`)
+	m.ok(readAll+"; test -x mnt/open/a; forebay fs stat --json mnt/open/a", `"pinned": true`)
 	m.ok("umount mnt")
 	m.awaitNothingLeft()
 	if got, _ := server.Get("pending"); got != "mine\n" || gets.Load() != 0 {
@@ -76,7 +74,8 @@ func TestMountStoreNewKey(t *testing.T) {
 		t.Errorf("%d files were fetched again", n)
 	}
 
-	withKey(m, server, "new").ok("umount mnt; "+mount+" --background; "+readAll+"; umount mnt", "data of hidden/a")
+	withKey(m, server, "new").ok("umount mnt; "+mount+" --background; "+readAll, "data of hidden/a")
+	m.ok("stat -c %a mnt/hidden/a mnt/unlisted/a; umount mnt", "600\n600")
 }
 
 // TestMountStoreOffline checks that the cache of an unreachable bucket is served without waiting,
@@ -106,13 +105,13 @@ func TestMountStoreOffline(t *testing.T) {
 		m.fails("timeout 10 ls mnt/dir", "Input/output error")
 		m.fails("timeout 10 cat mnt/missing", "No such file")
 		m.fails("touch mnt/new", "Read-only")
-		m.fails("forebay admin doctor"+masterFlag, "the mount is offline")
+		m.fails("forebay admin doctor mnt", "the mount is offline")
 		m.ok(fmt.Sprint("kill -9 ", m.daemon(), "; cat mnt/cached"))
 	}
 
 	b.down.Store(false)
 	m.ok("until cat mnt/other 2>/dev/null; do sleep 0.2; done; ls mnt/dir", "only in the store", "file")
-	m.fails("forebay admin doctor"+masterFlag, "reachable again")
+	m.fails("forebay admin doctor mnt", "reachable again")
 	m.ok("umount mnt")
 	m.awaitNothingLeft()
 	b.has("pending", "mine\n")

@@ -19,7 +19,8 @@ const sampledFiles = 8
 
 // CheckAccess revalidates the known entries of the directory dir after the credentials of its store
 // have changed. It removes the entries that the store refuses to show. A file that the store shows,
-// but refuses to read, keeps its attributes and loses its cached data. Unpersisted files stay.
+// but refuses to read, keeps its attributes and loses its cached data. So does one with local
+// settings, which would otherwise come back with wider access. Unpersisted files stay.
 //
 // CheckAccess lists dir if it was listed before, and otherwise looks up each known entry.
 func (s *Syncer) CheckAccess(ctx context.Context, dir dfs.Path) error {
@@ -173,7 +174,7 @@ func (s *Syncer) refusedOf(ctx context.Context, names []string, try func(string)
 	return refused, failure
 }
 
-// forgetEntries removes the persisted descendants of dir, and makes its next listing ask the store.
+// forgetEntries forgets what the namespace has below dir.
 func (s *Syncer) forgetEntries(ctx context.Context, dir dfs.Path) error {
 	lock, err := s.e.LockForSync(ctx, dir)
 	if err != nil {
@@ -185,31 +186,73 @@ func (s *Syncer) forgetEntries(ctx context.Context, dir dfs.Path) error {
 	if n == nil {
 		return nil
 	}
-
-	if err := s.e.UnloadDirectory(ctx, lock, dir); err != nil {
-		return err
-	}
-	return s.removeDescendants(ctx, lock, dir, n, ufs.Entry{})
+	return s.forgetBelow(ctx, lock, dir, n)
 }
 
-// forget removes p, whose parent is not loaded, as if the store did not have it.
+// forget forgets p, whose parent is not loaded.
 func (s *Syncer) forget(ctx context.Context, p dfs.Path) error {
-	lock, err := s.e.LockForSync(ctx, p)
+	lock, err := s.e.LockForSync(ctx, p.Parent())
 	if err != nil {
 		return err
 	}
 	defer lock.Unlock()
 
 	n, _, _, _ := s.m.Peek(p)
-	if n == nil {
+	parent, _, _, _ := s.m.Peek(p.Parent())
+	if n == nil || parent == nil {
 		return nil
 	}
+	return s.forgetChildren(ctx, lock, p.Parent(), parent, []*inodestore.Inode{n})
+}
 
-	if err := s.removeDescendants(ctx, lock, p, n, ufs.Entry{}); err != nil {
+// forgetBelow forgets the entries of the directory n at p, whose next listing then asks the store.
+func (s *Syncer) forgetBelow(ctx context.Context, lock *namespace.PathLock, p dfs.Path, n *inodestore.Inode) error {
+	if err := s.e.UnloadDirectory(ctx, lock, p); err != nil {
 		return err
 	}
 
-	gone := []namespace.SyncEntry{{Entry: ufs.Entry{Name: p.Name()}, Gone: true}}
-	_, err = s.e.SyncChildren(ctx, lock, p.Parent(), gone, false, s.onRemoved)
+	for after := ""; ; {
+		page, err := s.page(n.ID, after)
+		if err != nil || len(page) == 0 {
+			return err
+		}
+		if err := s.forgetChildren(ctx, lock, p, n, page); err != nil {
+			return err
+		}
+		after = page[len(page)-1].Name
+	}
+}
+
+// forgetChildren removes some children of the directory dir at p, as if the store did not have
+// them. Those with local settings only lose their cached data, and keep their ancestors.
+func (s *Syncer) forgetChildren(
+	ctx context.Context, lock *namespace.PathLock, p dfs.Path, dir *inodestore.Inode, children []*inodestore.Inode,
+) error {
+	mount, _ := s.m.Mounts().Resolve(p)
+	var gone []namespace.SyncEntry
+	var kept []string
+	for _, child := range children {
+		var left []*inodestore.Inode
+		if child.IsDir() && child.MountID == 0 {
+			err := s.forgetBelow(ctx, lock, p.Join(child.Name), child)
+			if err == nil {
+				left, err = s.page(child.ID, "")
+			}
+			if err != nil {
+				return err
+			}
+		}
+
+		if len(left) > 0 || namespace.HasLocalSettings(mount, dir, child, &namespace.Usage{}) {
+			kept = append(kept, child.Name)
+		} else {
+			gone = append(gone, namespace.SyncEntry{Entry: ufs.Entry{Name: child.Name}, Gone: true})
+		}
+	}
+
+	if err := s.e.RenewVersions(ctx, lock, p, kept); err != nil || len(gone) == 0 {
+		return err
+	}
+	_, err := s.e.SyncChildren(ctx, lock, p, gone, false, s.onRemoved)
 	return err
 }
