@@ -64,6 +64,22 @@ func TestSnapshotIsFoundInStore(t *testing.T) {
 	r.wantNoRepository()
 }
 
+// TestReplacedSnapshotIsNotServed checks that the first read after a pause gets the snapshot that
+// has the name now.
+func TestReplacedSnapshotIsNotServed(t *testing.T) {
+	r := newSnapshotRig(t, 1, true, 3, 3)
+	r.mountAgain(nil)
+	r.create("v1", admin.SnapshotOptions{})
+	r.wantReadAs("root", againFile, 0)
+	r.advance(time.Hour) // The client drops its grant.
+
+	r.remove("v1")
+	r.putObjects(7, "data/0000/f000000")
+	r.create("v1", admin.SnapshotOptions{})
+	r.advance(2 * time.Minute)
+	r.wantLength(7, againFile)
+}
+
 // TestSnapshotSurvivesUnmount checks that the store keeps a snapshot that the cluster forgets.
 func TestSnapshotSurvivesUnmount(t *testing.T) {
 	r := newSnapshotRig(t, 1, true, 3, 3)

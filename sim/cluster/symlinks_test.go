@@ -257,8 +257,10 @@ func TestSymlinksInStore(t *testing.T) {
 func TestUnseenSymlinks(t *testing.T) {
 	onBothStores(t, func(s *sharedStore) {
 		operations := map[string]func(dir string) error{
-			"read":   func(dir string) error { _, err := s.client.ReadFile(s.ctx, dir+"/f"); return err },
-			"write":  func(dir string) error { return s.client.WriteFile(s.ctx, dir+"/new", nil, client.WithParents()) },
+			"read": func(dir string) error { _, err := s.client.ReadFile(s.ctx, dir+"/f"); return err },
+			"write": func(dir string) error {
+				return s.client.WriteFile(s.ctx, dir+"/new", nil, client.WithParents())
+			},
 			"mkdir":  func(dir string) error { return s.client.Mkdir(s.ctx, dir+"/new", client.WithParents()) },
 			"remove": func(dir string) error { return s.client.Remove(s.ctx, dir+"/f", client.RemoveOptions{}) },
 			"rename": func(dir string) error { return s.client.Rename(s.ctx, dir+"/f", dir+"/g") },

@@ -279,6 +279,12 @@ func (e *Evaluator) checkSnapshotCount(r *Request, s *proto.DatasetSnapshot) err
 	return nil
 }
 
+// RoomIn returns how many more snapshots a sync may find in dir. Any writer of a store can add
+// descriptors, so those leave half of the records to the cluster's own snapshots.
+func (t *SnapshotTable) RoomIn(dir dfs.Path) int {
+	return max(min(maxSnapshotsPerDirectory-len(t.Of(dir)), MaxSnapshots/2-len(t.All())), 0)
+}
+
 // findSnapshot returns a copy of a record, and the inode of its directory. The caller holds e.mu.
 func (e *Evaluator) findSnapshot(
 	r *Request, op string, p dfs.Path, name string,

@@ -19,9 +19,8 @@ import (
 )
 
 // This file serves reads of dataset snapshots, and of the virtual directory DIR/.snapshot. They get
-// no cache lease. The repository in DIR is read for each listing and each unknown name. A known
-// snapshot is confirmed in the background, once per sync interval, so its readers never wait for
-// the store. The store may also have a real directory DIR/.snapshot.
+// no cache lease. The repository in DIR is read for each listing and each unknown name, and once
+// per sync interval for a known snapshot. The store may also have a real directory DIR/.snapshot.
 
 const (
 	opOpenSnapshot  = "open dataset snapshot"
@@ -46,15 +45,20 @@ func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
 	}
 
 	table := v.state.DatasetSnapshots()
+	neverSyncs := get.GetOnlyKnown() || (get.GetSyncOverride() && dfs.NeverSyncs(time.Duration(get.SyncInterval)))
 	if record := table.Containing(p); record != nil {
-		v.refreshSnapshot(record)
+		v.checkSnapshotFreshness(record, !neverSyncs)
 		return v.grant(record, op, p)
 	}
 
 	virtual := table.IsVirtualDirectory(p)
 	dir, name, near := snapshot.Locate(p)
-	neverSyncs := get.GetOnlyKnown() || (get.GetSyncOverride() && dfs.NeverSyncs(time.Duration(get.SyncInterval)))
 	answered := virtual && (get != nil || op.GetListStatus().GetStartAfter() != "")
+	if name != "" { // The store may have a real directory there, as on some NFS servers.
+		n, _, _, _ := v.state.PeekLocked(dir.Join(snapshot.DirName).Join(name))
+		answered = n != nil
+	}
+
 	if near && !neverSyncs && !answered && v.needsSnapshots(dir, name) {
 		return &proto.Result{}, nil
 	}
@@ -83,16 +87,23 @@ func (v *view) needsSnapshots(dir dfs.Path, name string) bool {
 	return true
 }
 
-// refreshSnapshot has the leader confirm that the store still has s, if that is due.
-func (v *view) refreshSnapshot(s *proto.DatasetSnapshot) {
+// checkSnapshotFreshness has the leader confirm that the store still has s. That happens in the
+// background while s is in use. After a pause, a reader that mayWait waits for it briefly.
+func (v *view) checkSnapshotFreshness(s *proto.DatasetSnapshot, mayWait bool) {
 	mount, _ := v.state.Mounts().Resolve(dfs.Path(s.Directory))
-	if v.leader == nil || mount == nil || !snapshot.InOwnRepository(s) {
+	if v.leader == nil || mount == nil || mount.Interval() < 0 || !snapshot.InOwnRepository(s) {
 		return
 	}
 
 	q := understore.SnapshotQuery(mount, dfs.Path(s.Directory), s.Name)
 	q.Interval = max(mount.Interval(), snapshot.Lease)
-	if mount.Interval() >= 0 && v.leader.Stores.Syncer.Validity(q).Due() {
+	switch validity := v.leader.Stores.Syncer.Validity(q); {
+	case validity.Due() && mayWait && len(v.synced) == 0:
+		v.sync = &syncRequest{
+			Revalidation: understore.Revalidation{Query: q}, mount: mount,
+			optional: true, limit: understore.StaleReadLimit, repeats: true,
+		}
+	case validity.Expiring():
 		v.expiring = &q
 	}
 }

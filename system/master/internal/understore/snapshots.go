@@ -114,6 +114,7 @@ func (m *Manager) syncSnapshotsLocked(ctx context.Context, lock *namespace.PathL
 		}
 	}
 
+	found = found[:min(len(found), m.State.DatasetSnapshots().RoomIn(dir)+len(gone))]
 	if len(gone)+len(found) == 0 {
 		return nil
 	}
