@@ -53,7 +53,7 @@ func TestLocalPaths(t *testing.T) {
 	unreachable.fails("forebay fs rm ~/mnt/train/a", "may have it too")
 	b.has("one/train/a", "first")
 
-	m.as(root).ok("forebay fs cat mnt/train/a", "first")
+	m.as(root).fails("forebay fs cat mnt/train/a", "another user")
 	m.as(otherUser).fails("forebay fs cat mnt/train/a", "another user")
 
 	m.ok("forebay umount mnt; forebay umount 'mnt 2/'")
@@ -92,7 +92,8 @@ func TestLocalPathsOfCluster(t *testing.T) {
 		forebay mount mnt --root /set --staging-dir staging --background; mount --bind mnt/sub bound`)
 
 	m.ok("forebay fs ls ~/mnt bound", "/set/f", "/set/sub/g")
-	m.ok("umount bound; ln -s ~/mnt/sub mnt/absolute; ln -s ~/staging mnt/out; forebay fs ls mnt/absolute", "/set/sub/g")
+	m.ok("umount bound; ln -s ~/mnt/sub mnt/absolute; ln -s ~/staging mnt/out")
+	m.ok("forebay fs ls mnt/absolute", "/set/sub/g")
 	m.fails("forebay fs rm mnt/out/mount.log", "not under a FUSE mount")
 	m.ok("forebay fs rm mnt/absolute; forebay fs test -f mnt/sub/g")
 

@@ -80,7 +80,8 @@ func TestSnapshotStoredElsewhere(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "set/a", "first", "kept/note", "")
 	m := newMachine(t, ordinaryUser).with(b.variables()...)
-	const create, from = "forebay snapshot create s3://data/set v1 --copy-to s3://data/kept", " --manifest-from s3://data/kept"
+	const create = "forebay snapshot create s3://data/set v1 --copy-to s3://data/kept"
+	const from = " --manifest-from s3://data/kept"
 	digest := digestPattern.FindString(m.ok("mkdir mnt; " + create))
 	b.put("set/a", "second")
 
@@ -97,7 +98,7 @@ func TestSnapshotStoredElsewhere(t *testing.T) {
 	b.down.Store(false)
 
 	b.refuseWrites.Store(false)
-	m.ok("forebay snapshot prune s3://data/kept v1; " + create)
+	m.ok("forebay snapshot rm s3://data/kept v1; " + create)
 	m.ok(mount+"v1"+from+read, "second")
 	m.awaitNothingLeft()
 }
@@ -128,7 +129,8 @@ func TestSnapshotNeedsCredentials(t *testing.T) {
 
 	m := newMachine(t, root)
 	const mount = "forebay mount s3://bucket/.snapshot/v1 mnt --background"
-	withKey(m, server, "reader").ok("mkdir mnt; forebay snapshot create s3://bucket v1; " + mount + "; cat mnt/a; umount mnt")
+	withKey(m, server, "reader").ok("mkdir mnt; forebay snapshot create s3://bucket v1")
+	withKey(m, server, "reader").ok(mount + "; cat mnt/a; umount mnt")
 	withKey(m, server, "lister").fails(mount, "permission denied")
 	withKey(m, server, "other").ok(mount+"; cat mnt/a; umount mnt", "secret")
 	m.awaitNothingLeft()

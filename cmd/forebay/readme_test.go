@@ -83,13 +83,10 @@ func (s *shell) run(commands string) (out string) {
 // variable matches the parts of a document's output that differ between machines.
 var variable = regexp.MustCompile(`sha256:[0-9a-f]{64}|-[0-9a-f]{16}-|[0-9.]+([KMGT]i)?B|[0-9.]+`)
 
-// accounts matches the document's user, and the test's user and group.
-var accounts = regexp.MustCompile(`\b(ana|nobody|nogroup)\b`)
-
 // normalize removes what differs between machines from a command's output, with the widths of
 // columns.
-func normalize(output string) string {
-	output = accounts.ReplaceAllString(variable.ReplaceAllString(output, "N"), "USER")
+func (r *reader) normalize(output string) string {
+	output = r.accounts.ReplaceAllString(variable.ReplaceAllString(output, "N"), "USER")
 	return strings.Join(strings.Fields(output), " ")
 }
 
@@ -98,6 +95,8 @@ type reader struct {
 	*machine
 	sh    *shell
 	store string // the address of `forebay-lab store`
+	// accounts matches the document's user, and the reader's user and group.
+	accounts *regexp.Regexp
 }
 
 // newReader returns a reader on whose machine forebay-lab and go are installed.
@@ -116,7 +115,8 @@ func newReader(t *testing.T) *reader {
 	// Go's telemetry would start a process that outlives the command.
 	m = m.with("GOROOT=" + filepath.Join(m.dir, "../bin/goroot"))
 	m.ok("go telemetry off")
-	return &reader{machine: m, sh: m.shell("."), store: fmt.Sprint("127.0.0.1:", port)}
+	accounts := regexp.MustCompile(`\b(ana|` + m.ok(`echo -n "$(id -un)|$(id -gn)"`) + `)\b`)
+	return &reader{machine: m, sh: m.shell("."), store: fmt.Sprint("127.0.0.1:", port), accounts: accounts}
 }
 
 // step is a command of a document, with the output that the document shows.
@@ -142,7 +142,7 @@ func (r *reader) enter(s step) {
 	case strings.HasSuffix(s.line, "&"):
 		testenv.Until(r.t, "it prints "+s.want, func() bool { return strings.Contains(r.sh.log.output(), s.want) })
 	case strings.HasPrefix(s.line, "kill"): // The job prints what it likes.
-	case normalize(got) != normalize(s.want):
+	case r.normalize(got) != r.normalize(s.want):
 		r.t.Fatalf("%s prints:\n%s\nThe document has:\n%s", s.line, got, s.want)
 	}
 }

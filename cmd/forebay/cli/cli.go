@@ -111,7 +111,7 @@ the under stores are mounted. Workers cache file data in memory or on local disk
 	f.StringVar(&conf.Flags.Config, "config", "",
 		"configuration `file` (default FOREBAY_CONFIG, or "+config.DefaultFile+")")
 	f.StringSliceVarP(&conf.Flags.Masters, "master", "m", nil,
-		"`addresses` of the masters, or the path of a FUSE mount of their cluster (default FOREBAY_MASTERS, or client.masters)")
+		"`addresses` of the masters, or a FUSE mount of their cluster (default FOREBAY_MASTERS, or client.masters)")
 	f.StringVar(&conf.Flags.User, "user", "", "act as this `user`, if you are an admin")
 	f.StringVar(&conf.Flags.Certs, "certs", "",
 		"`directory` with the certificates for TLS (default FOREBAY_CERTS, or security.certs)")

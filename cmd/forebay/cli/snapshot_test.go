@@ -45,7 +45,7 @@ func testSnapshotCommands(t *testing.T) {
 
 		{line: "snapshot ls AT/copies --stored", has: "sha256:"},
 		{line: "--user eve snapshot ls AT/copies --stored", code: exitPermission, has: "NAME", errs: "superuser"},
-		{line: "--user eve snapshot import AT/elsewhere kept --from AT/copies", code: exitPermission, errs: "superuser"},
+		{line: "--user eve snapshot import AT/elsewhere kept --from AT/d", code: exitPermission, errs: "superuser"},
 		{line: "snapshot import AT/elsewhere kept --from AT/d", code: exitNotFound, errs: "--stored"},
 		{line: "snapshot create AT/elsewhere kept --copy-to AT/copies", code: exitExists, errs: "with this name"},
 		{line: "fs ls AT/copies/.snapshot/kept", code: exitNotFound, errs: "not found"},

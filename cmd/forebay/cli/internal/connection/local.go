@@ -353,11 +353,7 @@ func (d *Dialer) useMount(m *control.Mount, mount control.Description) error {
 
 	// Another user's daemon could name any server, and must not get the caller's credentials.
 	own := m.Owner == os.Geteuid()
-	trusted := own || m.Owner == 0
-	if mount.Standalone() {
-		trusted = own || os.Geteuid() == 0
-	}
-	if !trusted {
+	if !own && (m.Owner != 0 || mount.Standalone()) {
 		return dfs.Errorf(dfs.PermissionDenied, "use the FUSE mount at", m.Point,
 			"it belongs to another user: run the command as that user")
 	}

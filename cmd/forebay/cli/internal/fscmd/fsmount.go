@@ -57,7 +57,9 @@ To access Forebay as a local file system, use 'forebay mount' instead.`,
 	f.Var((*cmdline.SyncFlag)(&m.SyncInterval), "sync", cmdline.SyncUsage)
 	cmd.AddCommand(mountUpdateCommand(dialer))
 
-	cmd.RunE = dialer.RunOn(connection.FirstPath, func(ctx context.Context, c *client.Client, args []string) (err error) {
+	cmd.RunE = dialer.RunOn(connection.FirstPath, func(
+		ctx context.Context, c *client.Client, args []string,
+	) (err error) {
 		m.Path, err = dfs.ParsePath(args[0])
 		if err != nil {
 			return err

@@ -47,7 +47,9 @@ continues; see 'forebay job'.`,
 	f.BoolVar(&v.Spec.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
 	readOnly := f.Bool("read-only", false, "make the mount read-only afterwards (default: keep the current setting)")
 
-	cmd.RunE = dialer.RunOn(connection.FirstPath, func(ctx context.Context, c *client.Client, args []string) (err error) {
+	cmd.RunE = dialer.RunOn(connection.FirstPath, func(
+		ctx context.Context, c *client.Client, args []string,
+	) (err error) {
 		m := &admin.Migration{URI: args[1]}
 		m.Path, err = dfs.ParsePath(args[0])
 		if err != nil {

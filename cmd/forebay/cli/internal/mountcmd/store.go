@@ -52,7 +52,8 @@ func (s *storeFlags) register(cmd *cobra.Command) {
 	f.StringVar(&s.cacheDir, "cache-dir", "",
 		"`directory` for the caches of stores (default forebay in $XDG_CACHE_HOME or ~/.cache)")
 	f.StringVar(&s.cacheSize, "cache-size", "", "`size` of the cache of STORE (default half of the free disk space)")
-	f.StringVar(&s.snapshot.Name, "snapshot", "", "mount the dataset snapshot of STORE with this `name` or sha256: digest")
+	f.StringVar(&s.snapshot.Name, "snapshot", "",
+		"mount the dataset snapshot of STORE with this `name` or sha256: digest")
 	f.StringVar(&s.snapshot.RepositoryURI, "manifest-from", "",
 		"for a dataset snapshot, the `URI` of the directory that --manifest-to or --copy-to has named")
 }

@@ -39,6 +39,9 @@ While the store is away, the command waits. Ctrl-C ends only the wait, and loses
 could not be uploaded stay in the cache, and the next mount of the store uploads them. The same holds
 if the store refuses them.
 
+A cluster uploads files by itself. For its mounts, the command waits only with --write-back, and then
+for all files below the mount's root, including those of other clients.
+
 A mount whose daemon has died is removed. Unless it was read-only, the command then fails, because
 it cannot tell whether the store has all files.`,
 		Example: "  forebay umount ~/data && sudo poweroff", Args: cobra.ExactArgs(1),
