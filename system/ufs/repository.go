@@ -11,6 +11,11 @@ import (
 // directory, but a TreeListing does not enter it, and it is never part of the namespace.
 const SnapshotRepository = ".forebay-snapshots"
 
+// SnapshotDescriptors is the directory of a repository that has one object for each snapshot. An
+// object store refuses to rename a directory with such an object, because copies of the files would
+// have other versions and fingerprints.
+const SnapshotDescriptors = SnapshotRepository + "/snapshots"
+
 // IsRepositoryName reports whether some store may take name for SnapshotRepository. There are file
 // systems that ignore case, invisible characters, or trailing dots and spaces.
 func IsRepositoryName(name string) bool {

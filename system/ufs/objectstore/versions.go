@@ -151,14 +151,17 @@ func (s *versionSearch) scan(ctx context.Context, b VersionedBucket) error {
 		if err != nil {
 			return err
 		}
-		if v.Key < previous { // The merge would take versions for missing.
+		// Some servers list the delete markers of a page before its versions.
+		if v.ID != "" && v.Key < previous { // The merge would take versions for missing.
 			return dfs.Errorf(dfs.UnderStore, "", "",
 				"the store listed %q after %q: Forebay needs a store that lists in ascending order", v.Key, previous)
 		}
 
 		listed++
-		previous = v.Key
-		s.visit(v)
+		if v.ID != "" {
+			previous = v.Key
+			s.visit(v)
+		}
 
 		endsPage := listed%pageKeys == 0
 		if endsPage && v.Key < from {
@@ -175,7 +178,7 @@ func (s *versionSearch) scan(ctx context.Context, b VersionedBucket) error {
 
 // visit records v as the result of the objects that match it, and drops the finished keys.
 func (s *versionSearch) visit(v ListedVersion) {
-	if waiting := s.pending[v.Key]; len(waiting) > 0 && v.ID != "" {
+	if waiting := s.pending[v.Key]; len(waiting) > 0 {
 		found := ufs.ObjectVersion{Fingerprint: v.Version, Size: v.Size, ID: v.ID, StorageClass: v.StorageClass}
 		s.pending[v.Key] = slices.DeleteFunc(waiting, func(i int) bool {
 			if !s.objects[i].Matches(found) {

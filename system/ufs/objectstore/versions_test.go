@@ -76,3 +76,19 @@ func TestFindVersionsRequests(t *testing.T) {
 		}
 	}
 }
+
+// TestFindVersionsAfterDeleteMarkers checks a page that begins with its delete markers, as those of
+// versitygw do.
+func TestFindVersionsAfterDeleteMarkers(t *testing.T) {
+	b := &versionList{versions: []ListedVersion{
+		{Object: Object{Key: "b"}},
+		{Object: Object{Key: "a", Version: "x"}, ID: "1"},
+		{Object: Object{Key: "b", Version: "y"}, ID: "2"},
+	}}
+
+	objects := []ufs.ObjectVersion{{Path: "a", Fingerprint: "x"}, {Path: "b", Fingerprint: "y"}}
+	found, err := (&Store{opened: b}).FindVersions(t.Context(), objects)
+	if err != nil || found[0].ID != "1" || found[1].ID != "2" {
+		t.Errorf("FindVersions = %+v, %v", found, err)
+	}
+}
