@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 const (
@@ -67,14 +68,13 @@ func (l *liveFiles) readCached(ctx context.Context, ref *proto.FileRef, offset, 
 		return nil
 	}
 
-	sameObject := uint64(s.MountID) == ref.MountId && s.UfsPath == ref.UfsPath
-	if !sameObject || s.Fingerprint != ref.Fingerprint || s.Length != ref.Length {
+	if s.Length != ref.Length || !l.hasContentOf(ctx, s, ref) {
 		return nil
 	}
 
 	body, err := ReadRemote(l.c)(ctx, &proto.FileRef{
 		Inode: uint64(s.File().Inode), Version: s.File().Version, Length: s.Length, BlockSize: s.BlockSize,
-		MountId: ref.MountId, UfsPath: ref.UfsPath,
+		MountId: uint64(s.MountID), UfsPath: s.UfsPath,
 	}, offset, length)
 	if err != nil {
 		return nil
@@ -86,4 +86,20 @@ func (l *liveFiles) readCached(ctx context.Context, ref *proto.FileRef, offset, 
 		return nil
 	}
 	return data
+}
+
+// hasContentOf reports whether the object of the live file s is the one that ref names, or the
+// original of that copy.
+func (l *liveFiles) hasContentOf(ctx context.Context, s *dfs.FileStatus, ref *proto.FileRef) bool {
+	if !ufs.InRepository(ref.UfsPath) {
+		return uint64(s.MountID) == ref.MountId && s.UfsPath == ref.UfsPath && s.Fingerprint == ref.Fingerprint
+	}
+
+	entry, err := l.c.Stat(ctx, ref.Snapshot.Path, client.WithoutSync())
+	if err != nil || entry.Snapshot == nil || entry.Path != dfs.Path(ref.Snapshot.Path) {
+		return false
+	}
+
+	key := dfs.FileVersion{Inode: dfs.InodeID(ref.Inode), Version: ref.Version}
+	return entry.File() == key && entry.Fingerprint == s.Fingerprint
 }

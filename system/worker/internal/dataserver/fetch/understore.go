@@ -102,11 +102,11 @@ func (f *Fetcher) open(ctx context.Context, m *proto.FileRef, offset, length int
 	return body, nil
 }
 
-// readLive returns a range from the cached data of the live file, or nil. That helps only a
-// snapshot that another cluster has created, because any other has the live file's cache key.
+// readLive returns a range from the cached data of the live file, or nil. That helps only copies,
+// and snapshots that another cluster has created. All other files have the live file's cache key.
 func (f *Fetcher) readLive(ctx context.Context, m *proto.FileRef, offset, length int64) []byte {
-	foreign := m.Snapshot != nil && dfs.InodeID(m.Inode) >= snapshot.FirstDerivedID && !ufs.InRepository(m.UfsPath)
-	if !foreign || f.c.ReadLive == nil || length > f.c.MaxRunBytes {
+	ownKey := m.Snapshot != nil && dfs.InodeID(m.Inode) >= snapshot.FirstDerivedID
+	if !ownKey || f.c.ReadLive == nil || length > f.c.MaxRunBytes {
 		return nil
 	}
 	return f.c.ReadLive(ctx, m, offset, length)
