@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -99,6 +100,8 @@ func TestMountStoreOffline(t *testing.T) {
 	m.fails(mount+" -O file_mode=600", "no connection", "other options")
 
 	m.ok(mount, "offline and read-only", "1 file(s) of an earlier run")
+	m.ok("forebay status", "started offline")
+
 	for range 2 { // The second round is served by a daemon that has resumed.
 		m.ok("timeout 10 cat mnt/cached mnt/pending; timeout 10 ls mnt", "in the cache", "mine", "other")
 		m.fails("timeout 10 cat mnt/other", "Input/output error")
@@ -178,4 +181,26 @@ func TestRootStoreEndpoint(t *testing.T) {
 		"--set master.address=127.0.0.1:%d --set master.journal.address=127.0.0.1:%d --set master.http.address= "+
 		"--set master.journal.dir=$PWD/journal --set master.metadata.dir=$PWD/metadata", port, port+1), "")
 	m.ok("until forebay fs ls /file; do sleep 0.2; done; forebay fs mounts --json", b.endpoint)
+}
+
+// TestUnmountReportsOtherCache checks that pending files in a second cache of the store are not
+// overlooked.
+func TestUnmountReportsOtherCache(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t)
+	m := newMachine(t, root).with(b.variables()...)
+	b.refuseWrites.Store(true)
+	m.ok(`mkdir first second
+		for point in first second; do forebay mount s3://data $point --background --write-back; done
+		echo mine > second/pending`)
+
+	m.signal(syscall.SIGSTOP, m.processes()...) // Otherwise a supervisor could restart its daemon.
+	m.signal(syscall.SIGKILL, m.processes()...)
+	m.awaitNoProcess()
+	b.refuseWrites.Store(false)
+	m.ok("umount first second; forebay status", "unfinished")
+
+	m.fails("forebay mount s3://data first --background; forebay umount first", "mount the store once more")
+	m.ok("forebay mount s3://data first --background; forebay umount first; forebay status", "no FUSE mounts")
+	b.has("pending", "mine\n")
 }

@@ -32,6 +32,12 @@ func TestSnapshotsInStore(t *testing.T) {
 	m.ok("forebay snapshot verify s3://data/set v2", "all 2 files are intact")
 	m.fails("forebay snapshot chmod s3://data/set v1 400", "instead of a URI")
 	m.fails("forebay snapshot ls s3://dta", "does not exist")
+	m.fails("forebay snapshot create s3://data/sett v1", "nothing below this prefix")
+
+	// The mount has neither uploaded this file yet, nor seen this snapshot.
+	m.ok("mkdir -p live/out/run; touch live/out/run/_SUCCESS; forebay snapshot create s3://data/out/run v1", "1 files")
+	m.fails("mv live/out live/moved", "not empty")
+	m.ok("test ! -e live/moved; ls live/out/run/.snapshot/v1", "_SUCCESS")
 
 	for _, change := range []string{
 		"echo x >> v1/a", "true <> v1/a", "touch v1/a", "touch v1/new", "rm v1/a", "chmod 600 v1/a", "mkdir v1/new",
@@ -59,6 +65,7 @@ func TestMountSnapshotUsesCache(t *testing.T) {
 	b.put("set/dir/big", "small")
 	const mount, read = "forebay mount --background s3://data/set", "; cat mnt/a; cmp big mnt/dir/big; test ! -w mnt"
 	m.ok(mount+"/.snapshot/v1 mnt"+read, "first", digest, "s3://data/set/.snapshot/v1 is mounted")
+	m.ok("forebay status; forebay snapshot ls mnt", "Hit ratio", "v1")
 	m.ok(fmt.Sprint("kill -9 ", m.daemon(), read, "; fusermount3 -u mnt"), "first")
 
 	m.fails(mount+"/.snapshot/v9 mnt", "s3://data/set does not have it")
@@ -72,6 +79,36 @@ func TestMountSnapshotUsesCache(t *testing.T) {
 	b.down.Store(false)
 
 	m.ok("forebay mount s3://data mnt --background; echo live > mnt/new; fusermount3 -u mnt")
+	m.awaitNothingLeft()
+}
+
+// TestSnapshotBorrowsCache checks that the live files get their cache back from a snapshot, and
+// that other users never see them without the modes that only this cache has.
+func TestSnapshotBorrowsCache(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "set/a", strings.Repeat("x", 1<<20))
+	m := newMachine(t, root).with(b.variables()...)
+	const live = "forebay mount s3://data live --background"
+	const fixed = "forebay mount s3://data/set/.snapshot/v1 v1 --background"
+	m.ok("mkdir live other v1; " + live + "; cksum live/set/a; umask 077; echo secret > live/token; forebay umount live")
+	m.ok("forebay snapshot create s3://data/set v1 --copy-to s3://data/set; " + fixed + "; ls v1")
+
+	gets := b.gets.Load()
+	m.ok("cksum v1/a")
+	if n := b.gets.Load() - gets; n != 0 {
+		t.Errorf("the copy of a cached file took %d GETs", n)
+	}
+
+	m.fails(live+" --allow-other", "has the modes of its files")
+	m.ok(live+"; forebay umount live; forebay umount v1", "is using the cache")
+	m.ok(live+" --allow-other; stat -c %a live/token", "600")
+
+	// In this order, the snapshot gets a cache of its own, which the live files never take.
+	m.ok("forebay umount live; rm -r .cache; " + live + "; ls live; cat live/token; " + fixed + "; cksum v1/a")
+	m.ok("forebay umount live; forebay umount v1")
+	b.down.Store(true)
+	m.ok("forebay mount s3://data other --background; cat other/token; forebay umount other", "secret")
+	m.ok(fixed + "; cksum v1/a; forebay umount v1")
 	m.awaitNothingLeft()
 }
 
@@ -121,7 +158,8 @@ func TestSnapshotNeedsCredentials(t *testing.T) {
 	server := s3fake.Start(t)
 	server.Put("a", "secret")
 	server.Fail(func(r *http.Request) *s3fake.Failure {
-		if strings.Contains(r.Header.Get("Authorization"), "=lister/") && !r.URL.Query().Has("prefix") {
+		signedBy := func(id string) bool { return strings.Contains(r.Header.Get("Authorization"), "="+id+"/") }
+		if (signedBy("lister") && !r.URL.Query().Has("prefix")) || (signedBy("narrow") && r.URL.Path == "/bucket/a") {
 			return &s3fake.Failure{Status: http.StatusForbidden, Code: "AccessDenied"}
 		}
 		return nil
@@ -131,6 +169,7 @@ func TestSnapshotNeedsCredentials(t *testing.T) {
 	const mount = "forebay mount s3://bucket/.snapshot/v1 mnt --background"
 	withKey(m, server, "reader").ok("mkdir mnt; forebay snapshot create s3://bucket v1")
 	withKey(m, server, "reader").ok(mount + "; cat mnt/a; umount mnt")
+	withKey(m, server, "narrow").fails(mount+"; trap 'umount mnt' EXIT; cat mnt/a", "Permission denied")
 	withKey(m, server, "lister").fails(mount, "permission denied")
 	withKey(m, server, "other").ok(mount+"; cat mnt/a; umount mnt", "secret")
 	m.awaitNothingLeft()

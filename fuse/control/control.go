@@ -34,6 +34,7 @@ type Description struct {
 	Source   string   `json:"source"` // the URI of the store, or the masters and Root
 	Root     dfs.Path `json:"root"`   // the directory of the namespace that is mounted
 	ReadOnly bool     `json:"readOnly"`
+	Offline  bool     `json:"offline"` // it has started without its store
 	// CacheDir is set if the daemon runs its own master and worker, as a standalone mount.
 	CacheDir   string `json:"cacheDir"`
 	StagingDir string `json:"stagingDir"`

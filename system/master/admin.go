@@ -216,13 +216,18 @@ func (m *Master) SetLocalCheck(check func() []string) { m.localCheck.Store(&chec
 
 // CheckAccess revalidates the whole namespace for a program that embeds this master, and has given
 // it other credentials for its stores. Afterwards, what those may not list is gone, and what they
-// may not read is not cached. No client may be using the namespace.
-func (m *Master) CheckAccess(ctx context.Context) error {
+// may not read is not cached. The exception is the returned dataset snapshots, which the caller
+// must free. No client may be using the namespace.
+func (m *Master) CheckAccess(ctx context.Context) (refusedSnapshots []dfs.Path, _ error) {
 	l := m.leader.Load()
 	if l == nil {
-		return m.notLeader("check access")
+		return nil, m.notLeader("check access")
 	}
-	return l.executor.Stores.CheckAccess(ctx, dfs.Root)
+
+	if err := l.executor.Stores.CheckAccess(ctx, dfs.Root); err != nil {
+		return nil, err
+	}
+	return l.executor.Stores.CheckSnapshotAccess(ctx)
 }
 
 // unmappableProblems describes the first under-store entries whose names are not valid in a path,

@@ -57,7 +57,7 @@ func TestCheckAccess(t *testing.T) {
 					return prefix != "" && strings.HasPrefix(key, prefix)
 				}
 
-				if err := d.m.CheckAccess(t.Context()); err != nil {
+				if _, err := d.m.CheckAccess(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				d.wantRequests("the check", test.requestsAtMost)

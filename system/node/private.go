@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 
 	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -80,7 +81,9 @@ func (c *Cluster) SetLocalCheck(check func() []string) {
 }
 
 // CheckAccess calls master.Master.CheckAccess for a private cluster.
-func (c *Cluster) CheckAccess(ctx context.Context) error { return c.masters[0].master.CheckAccess(ctx) }
+func (c *Cluster) CheckAccess(ctx context.Context) ([]dfs.Path, error) {
+	return c.masters[0].master.CheckAccess(ctx)
+}
 
 // AwaitCache waits until the worker of a private cluster has loaded the index of its cache. Until
 // then, reads of cached files can miss.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -285,4 +286,50 @@ func (r *Repository) listCurrent(
 		}
 	}
 	return append(rest, order...), nil
+}
+
+// Limits of Sample.
+const (
+	sampledLeaves  = 16
+	samplesPerLeaf = 8
+)
+
+// Sample returns up to 128 files with content, from all over a snapshot and from different
+// directories.
+func (r *Repository) Sample(ctx context.Context, source *proto.SnapshotSource) (files []*proto.FileRef, _ error) {
+	for level := []*proto.ManifestRef{source.Root}; len(level) > 0; {
+		var below []*proto.ManifestRef
+		for _, ref := range spread(level, sampledLeaves) {
+			c, err := r.Chunk(ctx, ref)
+			if err != nil {
+				return nil, err
+			}
+
+			below = append(below, c.Children()...)
+			for _, e := range spread(firstFiles(c), samplesPerLeaf) {
+				files = append(files, snapshot.FileRef(source, e))
+			}
+		}
+		level = below
+	}
+	return files, nil
+}
+
+// firstFiles returns the first file with content of each directory in a chunk.
+func firstFiles(c *manifest.Chunk) (files []*manifest.Entry) {
+	for i := 0; c.IsLeaf() && i < c.Len(); i++ {
+		if e := c.Entry(i); e.Length > 0 {
+			files = append(files, e)
+		}
+	}
+	return slices.CompactFunc(files, func(a, b *manifest.Entry) bool { return path.Dir(a.Path) == path.Dir(b.Path) })
+}
+
+// spread returns up to n evenly spaced elements of all.
+func spread[T any](all []T, n int) []T {
+	some := make([]T, min(n, len(all)))
+	for i := range some {
+		some[i] = all[i*len(all)/len(some)]
+	}
+	return some
 }

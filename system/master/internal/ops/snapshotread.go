@@ -97,6 +97,7 @@ func (v *view) checkSnapshotFreshness(s *proto.DatasetSnapshot, mayWait bool) {
 
 	q := understore.SnapshotQuery(mount, dfs.Path(s.Directory), s.Name)
 	q.Interval = max(mount.Interval(), snapshot.Lease)
+
 	switch validity := v.leader.Stores.Syncer.Validity(q); {
 	case validity.Due() && mayWait && len(v.synced) == 0:
 		v.sync = &syncRequest{

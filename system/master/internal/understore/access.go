@@ -13,15 +13,8 @@ import (
 const maxAccessChecks = 16
 
 // CheckAccess calls metasync.Syncer.CheckAccess for each known directory at or below p. It stops at
-// the first error. It may miss directories that are renamed meanwhile. It also forgets the dataset
-// snapshots whose descriptors the store refuses to show.
+// the first error. It may miss directories that are renamed meanwhile.
 func (m *Manager) CheckAccess(ctx context.Context, p dfs.Path) error {
-	for _, s := range m.State.DatasetSnapshots().List(p, true, "") {
-		if err := m.forgetIfRefused(ctx, s); err != nil {
-			return err
-		}
-	}
-
 	walking, stop := m.Host.WithCancel(ctx)
 	defer stop()
 

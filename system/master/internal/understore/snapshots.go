@@ -118,6 +118,7 @@ func (m *Manager) syncSnapshotsLocked(ctx context.Context, lock *namespace.PathL
 	if len(gone)+len(found) == 0 {
 		return nil
 	}
+
 	if _, err := repo.Store.Stat(ctx, ""); err != nil { // Its disk may not be mounted.
 		return err
 	}
@@ -127,16 +128,58 @@ func (m *Manager) syncSnapshotsLocked(ctx context.Context, lock *namespace.PathL
 	return m.Evaluator.SyncSnapshots(ctx, lock, gone, found)
 }
 
-// forgetIfRefused forgets s if the store's credentials may not read its descriptor.
-func (m *Manager) forgetIfRefused(ctx context.Context, s *proto.DatasetSnapshot) error {
-	repo, err := m.Repository(ctx, dfs.Path(s.Repository))
+// CheckSnapshotAccess revalidates the known dataset snapshots after the credentials of their stores
+// have changed. It forgets those whose descriptors are refused. It returns the roots of those with
+// a refused file in a sample, whose cached data the caller must free.
+func (m *Manager) CheckSnapshotAccess(ctx context.Context) (refused []dfs.Path, _ error) {
+	for _, s := range m.State.DatasetSnapshots().All() {
+		repo, err := m.Repository(ctx, dfs.Path(s.Repository))
+		if err != nil {
+			return nil, err
+		}
+
+		_, err = repo.Stored(ctx, s.Name)
+		if dfs.IsKind(err, dfs.PermissionDenied) {
+			err = m.forgetSnapshot(ctx, s)
+		} else if err == nil {
+			err = m.trySample(ctx, repo, s)
+		}
+
+		if dfs.IsKind(err, dfs.PermissionDenied) {
+			refused = append(refused, snapshot.Root(s))
+		} else if err != nil && !repository.IsDamage(err) {
+			return nil, err
+		}
+	}
+	return refused, nil
+}
+
+// trySample looks up the objects of some files of s, which in a bucket needs the permission to
+// read.
+func (m *Manager) trySample(ctx context.Context, repo *repository.Repository, s *proto.DatasetSnapshot) error {
+	files, err := repo.Sample(ctx, s.Source)
 	if err != nil {
 		return err
 	}
-	if _, err := repo.Stored(ctx, s.Name); !dfs.IsKind(err, dfs.PermissionDenied) {
+
+	data, err := m.Locate(ctx, dfs.Path(s.Directory))
+	if err != nil {
 		return err
 	}
 
+	return repository.ForEach(ctx, m.Host, len(files), func(i int) error {
+		store := data.Store
+		if files[i].MountId != s.Source.DataMount {
+			store = repo.Store
+		}
+		if _, err := ufs.StatAs(ctx, store, files[i].UfsPath, false); !IsAbsent(err) {
+			return err
+		}
+		return nil
+	})
+}
+
+func (m *Manager) forgetSnapshot(ctx context.Context, s *proto.DatasetSnapshot) error {
 	lock, err := m.Evaluator.LockForSync(ctx, snapshot.Root(s).Parent())
 	if err != nil {
 		return err

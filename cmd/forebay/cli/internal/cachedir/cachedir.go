@@ -67,6 +67,15 @@ type Record struct {
 	POSIX     bool   `json:"posix"`
 	NoPrefix  bool   `json:"noPrefix,omitempty"`
 
+	// A mount of a dataset snapshot borrows the cache of the live files if that is free. LivePoint
+	// and LastSnapshot let each kind of mount find its cache again, and SnapshotsOnly marks a cache
+	// that was not borrowed. Borrower is the mount point that has kept this mount from its usual
+	// cache.
+	LivePoint     string `json:"livePoint,omitempty"`
+	LastSnapshot  string `json:"lastSnapshot,omitempty"`
+	SnapshotsOnly bool   `json:"snapshotsOnly,omitempty"`
+	Borrower      string `json:"borrower,omitempty"`
+
 	// Persisted means that the last FUSE mount ended with all of its files in the store.
 	Persisted bool `json:"persisted"`
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
@@ -106,6 +115,10 @@ type Request struct {
 	Store      string // the URI
 	Location   string // distinguishes stores that have the same URI
 	MountPoint string // absolute, without symbolic links
+	Snapshot   string // identifies the dataset snapshot to mount; empty for the live files
+	// Shared means that modes decide who may read. Claim then returns Conflict if the cache that
+	// has them is borrowed.
+	Shared bool
 	// Resuming asks for the directory that a crashed process had for this FUSE mount. Claim returns
 	// NotFound if there is none.
 	Resuming bool
@@ -128,7 +141,7 @@ func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
 	for start := h.Now(); ; {
 		d, err := tryClaim(r, h.Now(), h.Now().Sub(start) < claimWait)
 		switch {
-		case dfs.IsKind(err, dfs.NotFound):
+		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.Conflict):
 			return nil, err
 		case err != nil:
 			return nil, dirError(err, r.Root)
@@ -147,8 +160,8 @@ func Exists(r Request) bool {
 	return slices.ContainsFunc(list(r.Root), func(d *Dir) bool { return d.isFor(r) && d.Record.Principal != "" })
 }
 
-// Covering returns the URI of the store that has the fullest free cache for the files of r.Store,
-// which is that store or one above it. The cache must have the given Record.Options. If r.Resuming,
+// Covering returns the URI of the store whose free cache suits the snapshot of r best,
+// which is r.Store or one above it. The cache must have the given Record.Options. If r.Resuming,
 // it is the one that the FUSE mount had. Covering returns "" if there is none.
 func Covering(r Request, options string) string {
 	best := Record{UsedBytes: -1}
@@ -159,6 +172,8 @@ func Covering(r Request, options string) string {
 		case r.Resuming && d.isUnfinishedAt(r.MountPoint):
 			return d.Record.Store
 		case r.Resuming, d.inUse && isMounted(d.Record.MountPoint):
+		case d.Record.LastSnapshot == r.Snapshot:
+			return d.Record.Store
 		case d.Record.UsedBytes > best.UsedBytes:
 			best = d.Record
 		}
@@ -204,6 +219,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	var candidates []*Dir
 	for _, d := range list(r.Root) {
 		switch {
+		case d.isFor(r) && d.Record.SnapshotsOnly && r.Snapshot == "":
 		case d.isFor(r) && (r.Principal == "" || r.Principal == d.Record.Principal):
 			candidates = append(candidates, d)
 		case !d.isFor(r) && d.isObsolete(now):
@@ -211,7 +227,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		}
 	}
 
-	d, wait := choose(candidates, r.MountPoint)
+	d, wait := choose(candidates, r)
 	if wait && mayWait {
 		return nil, nil
 	}
@@ -225,12 +241,18 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 			"its cache is in use, or was last used with other credentials")
 	}
 
+	borrower := borrowerOf(candidates, d, r)
+	if borrower != "" && r.Shared {
+		return nil, dfs.Errorf(dfs.Conflict, "mount", r.Store, "the dataset snapshot at %s is using its cache, "+
+			"which has the modes of its files: unmount that first, and mount it again afterwards", borrower)
+	}
+
 	if d == nil {
 		path, err := os.MkdirTemp(r.Root, namePrefix(r))
 		if err != nil {
 			return nil, err
 		}
-		d = &Dir{Path: path}
+		d = &Dir{Path: path, Record: Record{SnapshotsOnly: r.Snapshot != ""}}
 	}
 
 	if err := disk.MakePrivateDir(disk.Real, d.Path); err != nil {
@@ -248,11 +270,47 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 
 	d.Record.Store = r.Store
 	d.Record.MountPoint = r.MountPoint
+	d.Record.Borrower = borrower
+	if r.Snapshot != "" {
+		d.Record.LastSnapshot = r.Snapshot
+	} else if borrower == "" {
+		d.Record.LivePoint = r.MountPoint
+	}
+
 	if err := d.save(); err != nil {
 		d.Release()
 		return nil, err
 	}
 	return d, nil
+}
+
+// borrowerOf returns the mount point of a dataset snapshot that has the cache which r would
+// otherwise get in the place of chosen, or "".
+func borrowerOf(candidates []*Dir, chosen *Dir, r Request) string {
+	if r.Snapshot != "" || r.Resuming || (chosen != nil && chosen.Record.LivePoint == r.MountPoint) {
+		return ""
+	}
+
+	for _, d := range candidates {
+		if d.inUse && d.Record.Snapshot != "" {
+			return d.Record.MountPoint
+		}
+	}
+	return ""
+}
+
+// Unfinished returns the caches in root whose last FUSE mount may have left pending files, and that
+// no process is using.
+func Unfinished(root string) []*Dir {
+	return slices.DeleteFunc(list(root), func(d *Dir) bool {
+		return d.inUse || d.Record.Persisted || d.Record.SnapshotsOnly || d.Record.Store == "" || !d.HasState()
+	})
+}
+
+// IsSibling reports whether other is a cache of the same store as d.
+func (d *Dir) IsSibling(other *Dir) bool {
+	withoutNumber := func(path string) string { return strings.TrimRight(path, "0123456789") }
+	return withoutNumber(d.Path) == withoutNumber(other.Path)
 }
 
 // isUnfinishedAt reports whether d's last FUSE mount is at point, and has not ended cleanly.
@@ -262,14 +320,15 @@ func (d *Dir) isUnfinishedAt(point string) bool {
 
 // choose returns the best directory that is not in use, or nil. It also reports whether a better
 // one may soon be free.
-func choose(candidates []*Dir, point string) (best *Dir, wait bool) {
+func choose(candidates []*Dir, r Request) (best *Dir, wait bool) {
+	point := r.MountPoint
 	rank := func(d *Dir) int {
 		switch {
 		case d.isUnfinishedAt(point):
 			return 0
 		case !d.Record.Persisted && !d.inUse:
 			return 1
-		case d.Record.MountPoint == point:
+		case r.Snapshot == "" && d.Record.LivePoint == point, r.Snapshot != "" && d.Record.LastSnapshot == r.Snapshot:
 			return 2
 		}
 		return 3

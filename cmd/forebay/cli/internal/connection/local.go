@@ -402,3 +402,36 @@ func hasKey(certs string) bool {
 	_, err := os.Stat(filepath.Join(certs, pki.KeyFile))
 	return err == nil
 }
+
+// Limits of AwaitUploads.
+const (
+	uploadsTimeout = time.Minute
+	uploadsPoll    = 200 * time.Millisecond
+)
+
+// AwaitUploads waits until the caller's standalone mounts have no pending files that may be below
+// the store's URI. It returns UnderStore if those keep coming, or fail.
+func AwaitUploads(ctx context.Context, uri string) error {
+	table, err := control.ReadTable()
+	if err != nil { // Without /proc, nothing can have been mounted for this process.
+		return nil
+	}
+
+	inside := func(a, b string) bool { return strings.HasPrefix(a+"/", b+"/") }
+	deadline := time.Now().Add(uploadsTimeout)
+	for _, m := range table.Mounts {
+		if m.Owner != os.Geteuid() || m.ReadOnly || !(inside(uri, m.Source) || inside(m.Source, uri)) {
+			continue
+		}
+
+		d, err := m.Daemon(ctx)
+		for err == nil && d.Measure(ctx) == nil && d.Usage.PendingUploads > 0 {
+			if d.Usage.UploadError != "" || time.Now().After(deadline) {
+				return dfs.Errorf(dfs.UnderStore, "wait for the uploads to", uri, "your mount at %s has %d pending "+
+					"file(s): see 'forebay status', or give a path under that mount", m.Point, d.Usage.PendingUploads)
+			}
+			time.Sleep(uploadsPoll)
+		}
+	}
+	return ctx.Err()
+}

@@ -14,3 +14,6 @@ func (d *Dialer) locate(context.Context, []operand) error { return nil }
 func (d *Dialer) useMountAt(_ context.Context, dir string) error {
 	return dfs.Errorf(dfs.InvalidArgument, "use the FUSE mount at", dir, "FUSE mounts need Linux: give -m addresses")
 }
+
+// AwaitUploads does nothing, because there are no FUSE mounts.
+func AwaitUploads(context.Context, string) error { return nil }

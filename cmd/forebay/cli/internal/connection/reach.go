@@ -104,7 +104,8 @@ func ReachMasters(ctx context.Context, masters []string) error {
 	}
 
 	return dfs.Errorf(dfs.Unavailable, "connect to", strings.Join(masters, ","), "no master is running there (%s): "+
-		"start a cluster with 'forebay up', name its masters with -m, or wait with --timeout", reason)
+		"start a cluster with 'forebay up', name its masters with -m, or wait with --timeout; "+
+		"for a local path, see 'forebay status'", reason)
 }
 
 // reach tries to connect to address until ctx ends. It waits before the first attempt, so that most

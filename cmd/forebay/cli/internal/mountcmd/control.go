@@ -18,6 +18,7 @@ import (
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // serveControl lets other commands find this daemon. source is the URI of a standalone mount's
@@ -31,7 +32,7 @@ func (d *daemon) serveControl(source string) {
 	}
 
 	description := control.Description{
-		Point: realPath(d.point), Source: source, Root: o.Root, ReadOnly: o.ReadOnly,
+		Point: realPath(d.point), Source: source, Root: o.Root, ReadOnly: o.ReadOnly, Offline: d.offline,
 		CacheDir: d.cacheDir, StagingDir: absolute(o.StagingDir), Log: logFile(),
 		Masters: cfg.Client.Masters, User: cfg.Client.User, Groups: cfg.Client.Groups,
 		Certs: absolute(cfg.Security.Certs), Cluster: cfg.Security.Cluster, TokenFile: absolute(cfg.Security.TokenFile),
@@ -87,6 +88,10 @@ func (d *daemon) withOwnClient(do func(*client.Client) error) error {
 
 // measure asks the cluster for the state of its cache, and for the pending files below root.
 func measure(ctx context.Context, a *admin.Client, root dfs.Path, u *control.Usage) error {
+	if dir, _, inSnapshot := snapshot.Locate(root); inSnapshot {
+		root = dir
+	}
+
 	for f, err := range a.PersistStatus(ctx, root) {
 		if err != nil {
 			return err

@@ -336,6 +336,7 @@ type daemon struct {
 	wait     time.Duration // how long the cluster or the store may take to come up
 
 	cacheDir string          // "" unless the daemon runs the servers of a store
+	offline  bool            // the standalone mount has started without its store
 	mounted  *fuse.Mounted   // nil until the file system is mounted
 	control  *control.Server // likewise
 }

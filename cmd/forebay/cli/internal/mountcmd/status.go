@@ -13,8 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/cachedir"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/fuse/control"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -23,8 +25,9 @@ import (
 type mountStatus struct {
 	MountPoint string `json:"mountPoint"`
 	Store      string `json:"store"`
-	State      string `json:"state"` // mounted, unmounting, dead, hung, unreachable or foreign
+	State      string `json:"state"` // mounted, unmounting, dead, hung, unreachable, foreign or unfinished
 	ReadOnly   bool   `json:"readOnly"`
+	Offline    bool   `json:"offline"`
 	PID        int    `json:"pid,omitempty"`
 	CacheDir   string `json:"cacheDir,omitempty"`
 	StagingDir string `json:"stagingDir,omitempty"`
@@ -45,6 +48,7 @@ func StatusCommand(con *console.Console) *cobra.Command {
   hung         its daemon has not answered within five seconds
   unreachable  its daemon is in another network namespace, as in a container
   foreign      it belongs to another user, and does not admit you
+  unfinished   it has ended, and may have left pending files in the default cache directory
 
 The hit ratio is the share of bytes that the workers had cached or prefetched. It leaves out
 the reads that the kernel has served. Pending uploads are on their way to the store. Unsent files
@@ -89,7 +93,7 @@ func findStatuses(ctx context.Context, args []string) ([]mountStatus, error) {
 
 	mounts := slices.DeleteFunc(slices.Clone(table.Mounts), func(m *control.Mount) bool { return !isListed(m) })
 	if len(args) == 0 {
-		return statuses(ctx, mounts, table.Finishing(ctx)), nil
+		return withUnfinished(statuses(ctx, mounts, table.Finishing(ctx))), nil
 	}
 
 	at, err := table.Resolve(ctx, args[0], connection.FollowAll)
@@ -106,6 +110,26 @@ func findStatuses(ctx context.Context, args []string) ([]mountStatus, error) {
 		return nil, dfs.Errorf(dfs.NotFound, "show the status of", args[0], "it is not under a FUSE mount of Forebay")
 	}
 	return statuses(ctx, nil, finishing), nil
+}
+
+// withUnfinished adds the mounts that have ended without uploading their files, unless all has
+// them.
+func withUnfinished(all []mountStatus) []mountStatus {
+	root, err := settings.CacheDir(os.Environ())
+	if err != nil {
+		return all
+	}
+
+	for _, d := range cachedir.Unfinished(root) {
+		r := d.Record
+		if !slices.ContainsFunc(all, func(s mountStatus) bool { return s.MountPoint == r.MountPoint && s.PID == 0 }) {
+			all = append(all, mountStatus{
+				MountPoint: r.MountPoint, Store: r.Store, State: "unfinished", CacheDir: d.Path,
+				Problem: "it may have left pending files in " + d.Path + ": mount the store again to upload them",
+			})
+		}
+	}
+	return all
 }
 
 // statuses asks all daemons at once, so that their time limits do not add up.
@@ -151,7 +175,7 @@ func failedStatus(m *control.Mount, reason error) mountStatus {
 func daemonStatus(ctx context.Context, point string, d *control.Daemon) mountStatus {
 	err := d.Measure(ctx)
 	s := mountStatus{
-		MountPoint: point, Store: d.Source, State: "mounted", ReadOnly: d.ReadOnly, PID: d.PID,
+		MountPoint: point, Store: d.Source, State: "mounted", ReadOnly: d.ReadOnly, Offline: d.Offline, PID: d.PID,
 		CacheDir: d.CacheDir, StagingDir: d.StagingDir, Log: d.Log, Usage: d.Usage,
 	}
 
@@ -182,6 +206,9 @@ func (s mountStatus) print(con *console.Console) {
 	row("Store", s.Store)
 	if s.ReadOnly {
 		s.State += ", read-only"
+	}
+	if s.Offline {
+		s.State += ", started offline"
 	}
 	row("State", s.State)
 	row("Problem", s.Problem)

@@ -205,6 +205,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	loaded.Config.Client.Replication.Durable = 1
 
 	d.cacheDir = store.Dir.Path
+	d.offline = store.Dir.Record.Offline
 	o := &d.options
 	o.Root = cmp.Or(store.Dir.Record.Snapshot, o.Root)
 	o.ReadOnly = cfg.ReadOnly || store.Dir.Record.Public || store.Dir.Record.Offline || store.Dir.Record.Commit != ""
@@ -240,7 +241,18 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 
 	err = d.outlastOutages(dfs.Root, func() error { return store.Persist(context.WithoutCancel(ctx), report) })
 	unsent := checkUnsent(store.Dir, o.StagingDir) // Close lets another FUSE mount claim the directory.
-	return errors.Join(err, unsent, store.Close())
+	return errors.Join(err, unsent, checkSiblings(store.Dir), store.Close())
+}
+
+// checkSiblings returns UnderStore if another cache of the store may have pending files.
+func checkSiblings(dir *cachedir.Dir) error {
+	for _, other := range cachedir.Unfinished(filepath.Dir(dir.Path)) {
+		if dir.IsSibling(other) {
+			return dfs.Errorf(dfs.UnderStore, "upload pending files to", dir.Record.Store, "its earlier mount at %s "+
+				"may have left some in %s: mount the store once more to upload them", other.Record.MountPoint, other.Path)
+		}
+	}
+	return nil
 }
 
 // standaloneConfig checks the mount point and the client's settings, and returns the configuration
@@ -304,6 +316,10 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if r.NoPrefix && r.Snapshot == "" {
 		fmt.Fprintf(con.Err, "forebay: the bucket has nothing below %s, so the mount is empty: check the prefix, "+
 			"unless it is meant to be new\n", r.Store)
+	}
+	if r.Borrower != "" {
+		fmt.Fprintf(con.Err, "forebay: the dataset snapshot at %s is using the cache of %s, so this mount has another "+
+			"one, without its data, modes and pins; to avoid that, mount the snapshot second\n", r.Borrower, r.Store)
 	}
 	if r.Stuck != "" {
 		fmt.Fprintf(con.Err, "forebay: %s\n", r.Stuck)

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
+	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
 	"github.com/forebay/forebay/system/client/admin"
@@ -55,6 +56,12 @@ func (s commands) submits(cmd *cobra.Command, kind string, repositoryFlags ...st
 
 		if kind == job.RemoveSnapshot && t.temporary != nil { // This cluster has no readers to wait for.
 			kind = job.PruneSnapshots
+		}
+
+		if kind == job.CreateSnapshot && t.temporary != nil { // It sees only what the store has.
+			if err := connection.AwaitUploads(ctx, t.temporary.URI); err != nil {
+				return err
+			}
 		}
 
 		f.Repository = t.repository

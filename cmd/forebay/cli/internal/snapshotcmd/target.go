@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // target is the directory on which a command acts, in the cluster that serves it.
@@ -86,8 +87,15 @@ func (s commands) onCluster(
 			return err
 		}
 
+		// The mount point of a snapshot stands for the snapshot's directory.
+		dir, _, inSnapshot := snapshot.Locate(t.dir)
+		inSnapshot = inSnapshot && paths[0] != places[0] && cmd.Name() != "create"
+		if inSnapshot {
+			t.dir = dir
+		}
+
 		t.asGiven = func(text string) string {
-			if len(places) == 0 || text == "" || !t.dir.Contains(dfs.Path(text)) {
+			if len(places) == 0 || inSnapshot || text == "" || !t.dir.Contains(dfs.Path(text)) {
 				return text
 			}
 			return path.Join(places[0], t.dir.Relative(dfs.Path(text)))

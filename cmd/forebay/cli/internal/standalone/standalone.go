@@ -23,7 +23,9 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/node"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/ufs/drivers"
 )
@@ -98,10 +100,14 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 }
 
 func requestFor(cfg Config, store *drivers.UserStore) cachedir.Request {
-	return cachedir.Request{
+	r := cachedir.Request{
 		Root: cfg.CacheRoot, Store: store.URI, Location: store.Location, MountPoint: cfg.MountPoint,
-		Resuming: cfg.Resuming,
+		Resuming: cfg.Resuming, Shared: cfg.AllowOther && !filepath.IsAbs(store.URI),
 	}
+	if cfg.Snapshot.Name != "" {
+		r.Snapshot = store.URI + cfg.Snapshot.dir + " " + cfg.Snapshot.Name
+	}
+	return r
 }
 
 func startStore(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
@@ -305,7 +311,13 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 
 // validate removes from the cache what the current credentials may not see.
 func (s *Store) validate(ctx context.Context) error {
-	if err := s.cluster.CheckAccess(ctx); err != nil {
+	refused, err := s.cluster.CheckAccess(ctx)
+	for i := 0; i < len(refused) && err == nil; i++ {
+		free := &proto.JobSpec{Kind: job.Free, Paths: []string{string(refused[i])}, Force: true}
+		_, err = admin.For(s.client).RunJob(ctx, free)
+	}
+
+	if err != nil {
 		return dfs.Errorf(dfs.KindOf(ufs.FinalError(err)), "revalidate the cache of", s.store.URI,
 			"%v: mount again, or give another --cache-dir", err)
 	}

@@ -21,6 +21,7 @@ import (
 // Temporary is a private cluster that serves stores to one command, and keeps nothing.
 type Temporary struct {
 	Client *client.Client
+	URI    string // of the first store, in its canonical form
 	// Paths has the path of each store in the namespace, such as /s3:/bucket/prefix.
 	Paths []dfs.Path
 
@@ -35,8 +36,8 @@ func StartTemporary(ctx context.Context, h host.Host, uris []string, options map
 	t := &Temporary{}
 	var mounts []admin.Mount
 	driverOptions := map[string]map[string]string{}
-	for _, uri := range uris {
-		m, store, err := findTemporary(ctx, h, uri, optionsFor(uri, uris[0], options))
+	for i, uri := range uris {
+		m, store, err := findTemporary(ctx, h, uri, optionsFor(uri, uris[0], options), i == 0)
 		if err != nil {
 			return nil, err
 		}
@@ -46,6 +47,7 @@ func StartTemporary(ctx context.Context, h host.Host, uris []string, options map
 		driverOptions[store.URI] = store.Options
 	}
 
+	t.URI = mounts[0].URI
 	if err := t.start(ctx, h, driverOptions, mounts); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -63,7 +65,7 @@ func optionsFor(uri, first string, options map[string]string) map[string]string 
 
 // findTemporary checks a store, and returns its under-store mount.
 func findTemporary(
-	ctx context.Context, h host.Host, uri string, options map[string]string,
+	ctx context.Context, h host.Host, uri string, options map[string]string, mustExist bool,
 ) (m admin.Mount, _ *drivers.UserStore, _ error) {
 	mountOptions, driverOptions := splitOptions(options)
 	store, err := drivers.FindUserStore(ctx, uri, driverOptions)
@@ -78,6 +80,11 @@ func findTemporary(
 	if err != nil {
 		return m, nil, err
 	}
+	if access.NoPrefix && mustExist {
+		return m, nil, dfs.Errorf(dfs.NotFound, "open", store.URI,
+			"the bucket has nothing below this prefix: correct the URI")
+	}
+
 	if !access.POSIX && !ufs.HasModes(mountOptions) { // As in a FUSE mount of the store.
 		mountOptions[ufs.OptionFileMode] = "644"
 	}
