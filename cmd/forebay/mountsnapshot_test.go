@@ -90,7 +90,8 @@ func TestSnapshotBorrowsCache(t *testing.T) {
 	m := newMachine(t, root).with(b.variables()...)
 	const live = "forebay mount s3://data live --background"
 	const fixed = "forebay mount s3://data/set/.snapshot/v1 v1 --background"
-	m.ok("mkdir live other v1; " + live + "; cksum live/set/a; umask 077; echo secret > live/token; forebay umount live")
+	m.ok("mkdir live other v1; " + live + "; cksum live/set/a")
+	m.ok("umask 077; echo secret > live/token; forebay umount live")
 	m.ok("forebay snapshot create s3://data/set v1 --copy-to s3://data/set; " + fixed + "; ls v1")
 
 	gets := b.gets.Load()

@@ -387,8 +387,8 @@ func (r *directoryRename) copyAll(ctx context.Context) error {
 
 		err := r.each(ctx, r.s.keys(ctx, r.s.dirKey(r.from), pageKeys), func(o Object) error {
 			if strings.Contains(o.Key, "/"+ufs.SnapshotDescriptors+"/") && !isMarker(o) {
-				return dfs.Errorf(dfs.NotEmpty, opRename, r.from, "it has the dataset snapshot %s, which names objects "+
-					"where they are now: remove that with 'forebay snapshot rm' first", o.Key)
+				return dfs.Errorf(dfs.NotEmpty, opRename, r.from, "it has the dataset snapshot %s, which names "+
+					"objects where they are now: remove that with 'forebay snapshot rm' first", o.Key)
 			}
 			if other := rankOf(o); other != rank {
 				met[other].Store(true)

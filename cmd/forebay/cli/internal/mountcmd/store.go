@@ -249,7 +249,8 @@ func checkSiblings(dir *cachedir.Dir) error {
 	for _, other := range cachedir.Unfinished(filepath.Dir(dir.Path)) {
 		if dir.IsSibling(other) {
 			return dfs.Errorf(dfs.UnderStore, "upload pending files to", dir.Record.Store, "its earlier mount at %s "+
-				"may have left some in %s: mount the store once more to upload them", other.Record.MountPoint, other.Path)
+				"may have left some in %s: mount the store once more to upload them",
+				other.Record.MountPoint, other.Path)
 		}
 	}
 	return nil
