@@ -362,7 +362,9 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		Resolve:    hostclient.SnapshotResolver(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
 	})
-	settings.Fetch.ReadLive = wiring.ReadLive(n, peers)
+	if c.cfg.Workers == 1 { // As in the private cluster of a standalone mount.
+		settings.Fetch.ReadLive = wiring.ReadLive(n, peers)
+	}
 
 	w, err := worker.New(context.Background(), settings)
 	if err != nil {

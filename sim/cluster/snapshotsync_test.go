@@ -143,7 +143,7 @@ func TestPlantedSnapshotGrantsNothing(t *testing.T) {
 
 // TestFoundSnapshotUsesLiveCache checks that a file whose live version is cached is not fetched.
 func TestFoundSnapshotUsesLiveCache(t *testing.T) {
-	r := newSnapshotRig(t, 3, true, 3, 3)
+	r := newSnapshotRig(t, 1, true, 3, 3)
 	r.mountAgain(nil)
 	r.create("v1", admin.SnapshotOptions{})
 	r.wantReadAs("root", "/again/data/0000/f000000", 0)

@@ -132,7 +132,10 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 		PositionInterval: positionInterval,
 	})
 
-	settings.Fetch.ReadLive = wiring.ReadLive(w.h, w.client)
+	if cfg.Security.Private { // A shared leader must not get a request for each miss in a snapshot.
+		settings.Fetch.ReadLive = wiring.ReadLive(w.h, w.client)
+	}
+
 	makeAbsolute(settings.Tiers)
 	w.worker, err = worker.New(context.Background(), settings)
 	if err != nil {

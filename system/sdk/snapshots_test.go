@@ -178,8 +178,12 @@ func TestDatasetSnapshots(t *testing.T) {
 	t.Run("new cluster", func(t *testing.T) {
 		other := start(t, "test-snapshots", server.Options()["endpoint"], "s3://")
 		versioned.mount(other, "/elsewhere", "/set", true)
-		other.cli("snapshot", "import", "/elsewhere", "v1", "--digest", digestPattern.FindString(created))
 		other.expectTree(treeReader{"Go", other.readWithGo}, "/elsewhere/.snapshot/v1", versioned.original)
+
+		shown := other.cli("snapshot", "show", "/elsewhere", "v1")
+		if digestPattern.FindString(shown) != digestPattern.FindString(created) {
+			t.Errorf("another cluster shows:\n%s\nThe creator has shown:\n%s", shown, created)
+		}
 	})
 
 	versioned.expectIndependence(readers, root)

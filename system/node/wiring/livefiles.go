@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"path"
-	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
@@ -16,19 +15,13 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-const (
-	// liveTimeout limits a read of a live file's cached data, which only saves a request to a
-	// store.
-	liveTimeout = 2 * time.Second
-	// livePause is how long no such read is tried after a timeout. Snapshots work without masters.
-	livePause = 30 * time.Second
-)
+// liveTimeout limits a read of a live file's cached data, which only saves a request to a store.
+const liveTimeout = 2 * time.Second
 
 // liveFiles reads the content of files in dataset snapshots from the live files' cached data.
 type liveFiles struct {
-	h           host.Host
-	c           *client.Client
-	pausedUntil atomic.Int64 // Unix time in nanoseconds
+	h host.Host
+	c *client.Client
 }
 
 // ReadLive returns an implementation of fetch.Config.ReadLive. c is as for ReadRemote.
@@ -39,22 +32,9 @@ func ReadLive(
 }
 
 func (l *liveFiles) read(ctx context.Context, ref *proto.FileRef, offset, length int64) []byte {
-	left := time.Unix(0, l.pausedUntil.Load()).Sub(l.h.Now())
-	if left > 0 && left <= livePause { // The clock may have been set back.
-		return nil
-	}
-
-	limited, cancel := l.h.WithTimeout(ctx, liveTimeout)
+	ctx, cancel := l.h.WithTimeout(ctx, liveTimeout)
 	defer cancel()
 
-	data := l.readCached(limited, ref, offset, length)
-	if limited.Err() != nil && ctx.Err() == nil {
-		l.pausedUntil.Store(l.h.Now().Add(livePause).UnixNano())
-	}
-	return data
-}
-
-func (l *liveFiles) readCached(ctx context.Context, ref *proto.FileRef, offset, length int64) []byte {
 	p, err := dfs.ParsePath(ref.Snapshot.Path)
 	dir, name, _ := snapshot.Locate(p)
 	if err != nil || name == "" {
