@@ -151,10 +151,11 @@ func Wrap(err error, op, path string) error {
 // KindOf returns the kind of the outermost Error in err's chain. Context errors have the kinds
 // DeadlineExceeded and Canceled. All other errors, and nil, are Unknown.
 func KindOf(err error) Kind {
-	var e *Error
-	switch {
-	case errors.As(err, &e):
+	if e, ok := errors.AsType[*Error](err); ok { // errors.As would allocate, even for nil.
 		return e.Kind
+	}
+
+	switch {
 	case errors.Is(err, context.DeadlineExceeded):
 		return DeadlineExceeded
 	case errors.Is(err, context.Canceled):
