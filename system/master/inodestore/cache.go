@@ -101,8 +101,9 @@ func (c *cache) fill(version uint64, parent dfs.InodeID, name string, n *Inode) 
 	}
 }
 
-// apply updates the cache after Apply has written n, or nil for a deletion, to the store. It does
-// not add entries (write-around), because most new files are not read soon.
+// apply updates the cache after Apply has written n, or nil for a deletion, to the store. It adds
+// only inodes that are not persisted, because those are in use. Listings of under stores load many
+// more, most of which are not read soon.
 func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	if c == nil {
 		return
@@ -115,7 +116,9 @@ func (c *cache) apply(parent dfs.InodeID, name string, n *Inode) {
 	defer s.mu.Unlock()
 
 	s.version++
-	if _, _, cached := s.index.find(hash, s.slots, key); cached {
+	if n != nil && n.Persist != dfs.Persisted {
+		s.put(hash, cacheKey{parent, cloneName(name)}, n)
+	} else if _, _, cached := s.index.find(hash, s.slots, key); cached {
 		s.put(hash, key, n)
 	}
 }

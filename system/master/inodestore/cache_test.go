@@ -13,7 +13,7 @@ import (
 // entry was written, or the cache cleared, after the reader's cache miss.
 func TestCacheRefusesStaleFill(t *testing.T) {
 	c := newCache(1 << 20)
-	old, current := &Inode{Name: "a", Length: 1}, &Inode{Name: "a", Length: 2}
+	old, current := &Inode{Name: "a", Length: 1}, &Inode{Name: "a", Length: 2, Persist: dfs.Persisted}
 	_, version, hit := c.get(1, "a")
 	if hit {
 		t.Fatal("hit in an empty cache")
@@ -319,10 +319,17 @@ func (c *cache) insert(parent dfs.InodeID, name string, n *Inode) {
 	c.fill(s.version, parent, name, n)
 }
 
-// TestCacheWriteAround checks that a write updates a cached entry but does not add one.
+// TestCacheWriteAround checks that a write updates a cached entry and adds one only if it
+// is not persisted.
 func TestCacheWriteAround(t *testing.T) {
 	c := newCache(1 << 20)
-	n := &Inode{Name: "a"}
+	written := &Inode{Name: "b", Persist: dfs.NotPersisted}
+	c.apply(1, "b", written)
+	if got, _, _ := c.get(1, "b"); got != written {
+		t.Errorf("a file that is not persisted is cached as %v", got)
+	}
+
+	n := &Inode{Name: "a", Persist: dfs.Persisted}
 	c.apply(1, "a", n)
 	if _, _, hit := c.get(1, "a"); hit {
 		t.Error("an entry that was never read is cached")

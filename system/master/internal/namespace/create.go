@@ -89,6 +89,19 @@ func (e *Evaluator) Create(ctx context.Context, r Request, p dfs.Path, op *proto
 	return out, err
 }
 
+// IsNewName reports whether p is known not to exist, without a search in the inode store. A result
+// of false proves nothing.
+func (e *Evaluator) IsNewName(p dfs.Path) bool {
+	dir, _, _, _ := e.m.Peek(p.Parent())
+	if dir == nil || p.IsRoot() {
+		return false
+	}
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.view.absent.absent(dir.ID, p.Name())
+}
+
 // CheckCreate returns the error that Create would return for the path and the permissions, without
 // changing anything.
 func (e *Evaluator) CheckCreate(r Request, p dfs.Path, op *proto.CreateFile) error {

@@ -25,13 +25,22 @@ func createFile(
 		}
 	}
 
-	if r.Lock == nil && c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{}) {
+	if r.Lock == nil && needsNoStore(c, p, op) {
 		return evaluateCreate(ctx, c, r, p, op)
 	}
 	if err := c.mayBlock(); err != nil {
 		return nil, err
 	}
 	return createThrough(ctx, c, r, p, op)
+}
+
+// needsNoStore reports whether a create can be evaluated without asking the under store.
+func needsNoStore(c *call, p dfs.Path, op *proto.CreateFile) bool {
+	// The general test would find the same, but its search for a missing name is slow.
+	if op.Symlink == "" && c.Evaluator.IsNewName(p) && c.Stores.JustListed(p.Parent()) {
+		return true
+	}
+	return c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{})
 }
 
 // evaluateCreate evaluates a create that needs nothing more from the under store.
