@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 
 	"github.com/forebay/forebay/system/host/hosttest"
@@ -192,13 +191,12 @@ func TestUnmountReportsOtherCache(t *testing.T) {
 	b.refuseWrites.Store(true)
 	m.ok(`mkdir first second
 		for point in first second; do forebay mount s3://data $point --background --write-back; done
-		echo mine > second/pending`)
+		echo other > first/other; echo mine > second/pending`)
 
-	m.signal(syscall.SIGSTOP, m.processes()...) // Otherwise a supervisor could restart its daemon.
-	m.signal(syscall.SIGKILL, m.processes()...)
-	m.awaitNoProcess()
+	m.fails("forebay umount first", "mount the store again")
+	m.fails("forebay umount second", "mount the store again")
 	b.refuseWrites.Store(false)
-	m.ok("umount first second; forebay status", "unfinished")
+	m.ok("forebay status", "unfinished")
 
 	m.fails("forebay mount s3://data first --background; forebay umount first", "mount the store once more")
 	m.ok("forebay mount s3://data first --background; forebay umount first; forebay status", "no FUSE mounts")
