@@ -56,7 +56,7 @@ func (f *File) keepIfEmpty(ctx context.Context) {
 		o.draft.flusher.Forget()
 	}
 	if err := fuseclient.For(f.env.Client).KeepEmpty(ctx, s); err != nil {
-		f.env.Log.Warn("cannot have an empty file uploaded", "file", f.name(), "error", err)
+		f.env.Log.Warn("an empty file is not queued for upload yet", "file", f.name(), "error", err)
 	}
 }
 

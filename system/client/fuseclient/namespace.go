@@ -68,6 +68,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.F
 
 // KeepEmpty ends the write of a file for which Create has returned s, in place of the Writer's
 // Close. Unless the file has been written, it then reaches the under store as after CreateEmpty.
+// If no leader responds, KeepEmpty returns the error, and repeats the request in the background.
 func (c *Client) KeepEmpty(ctx context.Context, s *dfs.FileStatus) error {
 	return c.data.KeepEmpty(ctx, s, parts.Of(c.client).WriteType)
 }

@@ -304,10 +304,8 @@ func (w *Writer) Abort() {
 
 // KeepEmpty implements fuseclient.Client.KeepEmpty.
 func (c *Client) KeepEmpty(ctx context.Context, s *dfs.FileStatus, t dfs.WriteType) error {
-	abandon := &pb.AbandonFile{Inode: uint64(s.ID), Version: s.Version + 1, KeepEmpty: t != dfs.WriteMustCache}
-	_, err := c.Mutate(ctx, "close", string(s.Path),
-		&pb.Operation{Kind: &pb.Operation_AbandonFile{AbandonFile: abandon}}, session.Batched)
-	return err
+	written := dfs.FileVersion{Inode: s.ID, Version: s.Version + 1}
+	return abandonRequest{c: c, path: s.Path, file: written, keepEmpty: t != dfs.WriteMustCache}.deliver(ctx)
 }
 
 // commit waits until the data is stored, and then completes the file. If the worker that prepared a
@@ -398,10 +396,7 @@ func (w *Writer) end(abandon bool) {
 	ctx, cancel := w.c.core.Host.WithTimeout(context.WithoutCancel(w.ctx), abandonTimeout)
 	defer cancel()
 
-	abandoned := abandonRequest{w.c, w.status.Path, w.status.File()}
-	if !abandoned.send(ctx) {
-		abandoned.retryInBackground()
-	}
+	_ = abandonRequest{c: w.c, path: w.status.Path, file: w.status.File()}.deliver(ctx) // The caller has an error.
 }
 
 // maxAbandonRetries limits the AbandonFile requests that are retried in the background at a time.
@@ -411,17 +406,28 @@ const maxAbandonRetries = 1024
 // abandonRequest abandons an incomplete version. The master rejects it if the version was
 // completed.
 type abandonRequest struct {
-	c    *Client
-	path dfs.Path
-	file dfs.FileVersion
+	c         *Client
+	path      dfs.Path
+	file      dfs.FileVersion
+	keepEmpty bool // see pb.AbandonFile
+}
+
+// deliver sends the request, and returns the result of that attempt. If no leader has responded, it
+// goes on in the background.
+func (f abandonRequest) deliver(ctx context.Context) error {
+	responded, err := f.send(ctx)
+	if !responded {
+		f.retryInBackground()
+	}
+	return err
 }
 
 // send sends AbandonFile, and reports whether a leader has responded, even with an error.
-func (f abandonRequest) send(ctx context.Context) bool {
-	_, err := f.c.Mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
-		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version},
+func (f abandonRequest) send(ctx context.Context) (responded bool, err error) {
+	_, err = f.c.Mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
+		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version, KeepEmpty: f.keepEmpty},
 	}}, session.Batched)
-	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.KindOf(err).Retryable()
+	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.KindOf(err).Retryable(), err
 }
 
 // retryInBackground resends the request until a leader responds or the client closes. Without it,
@@ -435,7 +441,7 @@ func (f abandonRequest) retryInBackground() {
 	core.Host.Go("abandon-file", func() {
 		defer core.abandonRetries.Release(1)
 		for sent := false; !sent && core.Host.Sleep(core.Context, abandonTimeout) == nil; {
-			sent = f.send(core.Context)
+			sent, _ = f.send(core.Context)
 		}
 	})
 }
