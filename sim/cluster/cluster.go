@@ -362,6 +362,7 @@ func (c *Cluster) startWorker(i int, server host.Server) error {
 		Resolve:    hostclient.SnapshotResolver(peers),
 		Pin:        fuseclient.For(peers).ClusterPin(),
 	})
+
 	if c.cfg.Workers == 1 { // As in the private cluster of a standalone mount.
 		settings.Fetch.ReadLive = wiring.ReadLive(n, peers)
 	}

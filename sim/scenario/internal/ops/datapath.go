@@ -58,10 +58,10 @@ func readInOrder(ctx context.Context, u *user.User) error {
 	return err
 }
 
-// flush writes a file as a FUSE mount does. It creates the file empty, and then writes versions
-// that each depend on the previous one, and consist of its bytes, a hole and new data. After each
-// write, successful or not, the file must hold one whole version. It goes on after a failed write,
-// because the next one has to cope with whatever that has left in the under store.
+// flush creates an empty file, and then writes versions as the flushes of a FUSE mount do. Each
+// depends on the previous one, and consists of its bytes, a hole and new data. After each write,
+// successful or not, the file must hold one whole version. It goes on after a failed write, because
+// the next one has to cope with whatever that has left in the under store.
 func flush(ctx context.Context, u *user.User) (failure error) {
 	u.Seq++
 	p := fmt.Sprintf("/flushed/%d-%d", u.ID, u.Seq)

@@ -111,7 +111,8 @@ func renameThrough(
 // discoverTarget loads the target of a rename. For a new file, that is as cheap as for a create.
 func discoverTarget(ctx context.Context, c *call, from, to dfs.Path, op *proto.Rename) error {
 	if source, _, _, _ := c.State.Peek(from); source == nil || !source.Unpublished || op.NoReplace {
-		return c.Stores.Discover(ctx, to)
+		_, err := c.Stores.Discover(ctx, to)
+		return err
 	}
 	_, err := c.Stores.DiscoverNew(ctx, to)
 	return err

@@ -47,7 +47,7 @@ func (m *Manager) DiscoverNew(ctx context.Context, p dfs.Path) (checked bool, er
 	mount, _ := m.State.Mounts().Resolve(p)
 	q, listable := m.listingQuery(p.Parent())
 	if !listable || mount == nil || p == mount.Path || m.hung(mount.ID) {
-		return m.discover(ctx, p)
+		return m.Discover(ctx, p)
 	}
 
 	if dir, _, _, _ := m.State.Peek(q.Path); dir != nil && dir.IsDir() && dir.Persist != dfs.Persisted {
@@ -59,5 +59,5 @@ func (m *Manager) DiscoverNew(ctx context.Context, p dfs.Path) (checked bool, er
 	} else {
 		m.listingFor(ctx, metasync.Query{Path: p, Interval: q.Interval}, mount) // It serves the next creates.
 	}
-	return m.discover(ctx, p)
+	return m.Discover(ctx, p)
 }

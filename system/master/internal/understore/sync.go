@@ -47,14 +47,9 @@ func (m *Manager) MayHideEntry(p dfs.Path) bool {
 }
 
 // Discover loads p from the under store before p is created, in case another program has created it
-// there. Unlike LoadIfUnknown, it does not trust even a recent listing of the parent.
-func (m *Manager) Discover(ctx context.Context, p dfs.Path) error {
-	_, err := m.discover(ctx, p)
-	return err
-}
-
-// discover implements Discover, and reports whether the under store responded.
-func (m *Manager) discover(ctx context.Context, p dfs.Path) (checked bool, err error) {
+// there. Unlike LoadIfUnknown, it does not trust even a recent listing of the parent. It reports
+// whether the under store responded.
+func (m *Manager) Discover(ctx context.Context, p dfs.Path) (checked bool, err error) {
 	if !m.Known(p) {
 		err := m.Syncer.Path(ctx, p)
 		return err == nil, err
