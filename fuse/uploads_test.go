@@ -108,7 +108,8 @@ func TestRenameOfPendingFileKeepsObject(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	ctx := t.Context()
 	replace := func(content string) {
-		ok(t, f.c.WriteFile(ctx, "/s3/tmp", []byte(content), client.WithWriteType(dfs.WriteAsyncThrough)),
+		private := client.WithMode(0o600) // as the temporary files of safetensors are
+		ok(t, f.c.WriteFile(ctx, "/s3/tmp", []byte(content), client.WithWriteType(dfs.WriteAsyncThrough), private),
 			f.c.Rename(ctx, "/s3/tmp", "/s3/last"))
 		if _, found := f.Get("last"); !found {
 			t.Errorf("after the rename of %q, the bucket has no version", content)

@@ -372,10 +372,13 @@ func (e *Evaluator) checkReplace(source, target *inodestore.Inode, to dfs.Path) 
 
 // MayOverwrite reports whether a rename of source over the file target, in an object store, can
 // leave target's object to be replaced by source's upload. The store then always has one of the
-// two. Their permissions must agree, because source's apply to that object meanwhile.
+// two. Meanwhile source's permissions apply to that object, so they must grant no more than
+// target's.
 func MayOverwrite(source, target *inodestore.Inode) bool {
 	areFiles := source.Type == dfs.TypeFile && target.Type == dfs.TypeFile
-	return areFiles && source.Persist == dfs.ToBePersisted && samePermissions(source, target)
+	sameUsers := source.Owner == target.Owner && source.Group == target.Group && sameACLs(source, target)
+	grantsNoMore := sameUsers && source.Mode&^target.Mode == 0
+	return areFiles && source.Persist == dfs.ToBePersisted && grantsNoMore
 }
 
 // unpublishedAfterMove returns the Unpublished flag for an inode that is renamed to an unused path.
