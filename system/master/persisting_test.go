@@ -57,6 +57,81 @@ func TestPersistBackoff(t *testing.T) {
 	})
 }
 
+// TestConflictIsNotUploadedAgain checks that a file whose path another program has taken costs no
+// further uploads, and reaches the store once the conflict has ended.
+func TestConflictIsNotUploadedAgain(t *testing.T) {
+	for name, end := range map[string]func(*rig) (key string){
+		"renamed": func(r *rig) string {
+			r.must(opRename("/m/f", "/m/g"))
+			r.sleep(2 * time.Second)
+			return "g"
+		},
+		"rival removed": func(r *rig) string {
+			if _, err := r.ufs([]string{"rm", "f"}); err != nil {
+				r.t.Fatal(err)
+			}
+			r.sleep(70 * time.Second)
+			return "f"
+		},
+	} {
+		t.Run(name, func(t *testing.T) { onVirtualTime(t, func(r *rig) { testConflictIsNotUploadedAgain(r, end) }) })
+	}
+}
+
+func testConflictIsNotUploadedAgain(r *rig, end func(*rig) (key string)) {
+	r.must(opMount("/m", "mem://a", false))
+	lease := r.registerWorker("w1", nil)
+	s := r.writeAsync("/m/f", "w1", 4)
+	r.mustStore("f", "theirs")
+	r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Added: cachedFile(s.Id, 1, true, 0)})
+
+	var uploads atomic.Int32
+	var done atomic.Bool
+	defer done.Store(true)
+
+	r.h.Go("worker", func() {
+		for results := []*proto.PersistResult(nil); !done.Load(); r.sleep(100 * time.Millisecond) {
+			response := r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: results})
+			results = nil
+			for _, c := range response.Commands {
+				if c.Action == proto.WorkerCommand_PERSIST {
+					uploads.Add(1)
+					results = append(results, r.runPersist(c, "mine")...)
+				}
+			}
+		}
+	})
+
+	for range 10 {
+		r.sleep(15 * time.Second)
+		r.must(opStat("/m/f")) // It keeps the session alive.
+	}
+	if got, _ := r.stored("f"); got != "theirs" || uploads.Load() != 1 {
+		r.t.Errorf("after %d uploads the store has %q, want 1 and the other program's", uploads.Load(), got)
+	}
+
+	if got, _ := r.stored(end(r)); got != "mine" {
+		report, err := r.m.Report(context.Background(), nil)
+		r.t.Errorf("after the conflict the store has %q; problems: %q, %v", got, report.GetProblems(), err)
+	}
+}
+
+// TestLargeFileWaitsForRename checks that a checkpoint is not uploaded to its temporary name.
+func TestLargeFileWaitsForRename(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/tmp", "w1", 16<<20)
+		r.sleep(500 * time.Millisecond)
+		r.must(opRename("/m/tmp", "/m/model"))
+		r.sleep(time.Second)
+
+		if c := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(c) != 1 || c[0].UfsPath != "model" {
+			t.Errorf("the commands are %v, want one for the new name", c)
+		}
+	})
+}
+
 // TestPersistLease checks that a PERSIST command without a result is repeated only after
 // persister.Lease has passed, or as soon as its worker is lost.
 func TestPersistLease(t *testing.T) {

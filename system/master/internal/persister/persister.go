@@ -32,6 +32,13 @@ const (
 	maxEmptyFileDelay = 10 * time.Second // the longest delay for an empty file that keeps changing
 )
 
+// A checkpoint is usually renamed right after it is closed, which would waste an upload to its
+// first name. So the upload of a large file starts after a delay.
+const (
+	largeFileBytes = 16 << 20
+	largeFileDelay = time.Second
+)
+
 // Persister writes ASYNC_THROUGH files to their under stores by sending PERSIST commands to
 // workers. The queue is in the journal; the Persister holds only the state of the commands, and
 // starts empty in each epoch.
@@ -74,6 +81,8 @@ type attempt struct {
 	round       uint64 // the last pass over the queue in which the file was seen
 	problem     string // why it is not persisted yet
 	searched    bool   // the workers were asked to report the file
+
+	rival *rivalError // the error of the last attempt, if it was a conflict
 
 	barrier    *barrier // set if the file is a marker
 	markerPath dfs.Path // the path that the file had when it got that barrier
@@ -204,6 +213,9 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	if state != nil {
 		state.round = p.round
 	}
+	if state != nil && state.rival != nil && state.rival.path != file.Path {
+		state.forgetRival(state.rival)
+	}
 	if state != nil && state.version == file.Inode.Version && now.Before(state.until) {
 		return false
 	}
@@ -224,7 +236,13 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	}
 
 	postponed := tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay
-	if postponed || p.holdBack(file, state) {
+	mayBeRenamed := file.Inode.Length >= largeFileBytes && now.Sub(state.behindSince) < largeFileDelay
+	if postponed || mayBeRenamed || p.holdBack(file, state) {
+		return false
+	}
+
+	if state.rival != nil && file.Inode.Length > 0 {
+		p.recheckRival(file.Inode, state)
 		return false
 	}
 

@@ -19,6 +19,10 @@ import (
 
 var probeLatePersist = host.NewProbe("a stale persist result is discarded")
 
+// maxUncheckedBytes is the largest file for which a recent listing replaces the lookup of its name.
+// If the commit then finds a rival, the file is uploaded again.
+const maxUncheckedBytes = 256 << 10
+
 // Report processes a worker's persist results in the background. It never blocks, because they
 // arrive with a heartbeat. It drops a result beyond maxPendingResults, whose file is then
 // reassigned when the command times out after Lease.
@@ -69,14 +73,18 @@ func (p *Persister) removePending(mount dfs.MountID) {
 // it schedules a retry with exponential backoff. Retries never stop, because a full store may get
 // space again.
 func (p *Persister) finish(res *proto.PersistResult) {
-	id := dfs.InodeID(res.Inode)
 	err := rpc.ErrorFromProto(res.Error)
 	if err == nil && res.Prepared == nil {
 		err = dfs.Errorf(dfs.InvalidArgument, "persist", res.UfsPath, "the worker's result names no prepared write")
 	} else if err == nil {
 		err = p.publish(res)
 	}
+	p.endAttempt(res, err)
+}
 
+// endAttempt records the outcome of the attempt to persist the version in res.
+func (p *Persister) endAttempt(res *proto.PersistResult, err error) {
+	id := dfs.InodeID(res.Inode)
 	if _, n, _ := p.State.PathOf(id); n != nil && n.Persist == dfs.ToBePersisted && n.Version > res.Version {
 		return // Schedule continues with the newer version.
 	}
@@ -97,6 +105,7 @@ func (p *Persister) finish(res *proto.PersistResult) {
 	state.failures++
 	state.worker = ""
 	state.problem = err.Error()
+	state.rival, _ = errors.AsType[*rivalError](err)
 	backoff := min(persistBackoffMin<<min(state.failures-1, 10), persistBackoffMax)
 	state.until = p.Host.Now().Add(backoff)
 	p.Log.Warn("cannot persist a file; will retry", "inode", res.Inode, "path", res.UfsPath, "failures",
@@ -118,7 +127,7 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 			p.stores.RefreshAncestors(p.Ctx, &writer, path)
 		}
 
-		if n.Unpublished && p.stores.JustListed(path.Parent()) {
+		if n.Unpublished && n.Length <= maxUncheckedBytes && p.stores.JustListed(path.Parent()) {
 			seen = &ufs.Entry{} // The condition of the commit finds a rival.
 		} else {
 			seen, err = p.lookUp(path, res)
@@ -249,7 +258,7 @@ func (p *Persister) publishLocked(
 	case k.MayBeStored: // Whatever the store has at this path may be this file from now on.
 		return errors.Join(err, p.Evaluator.SetUnpublished(p.Ctx, lock, path, id, false))
 	case dfs.IsKind(err, dfs.AlreadyExists):
-		return p.conflict(lock, at, n)
+		return p.conflict(lock, at, n, entry)
 	case err != nil:
 		return dfs.Wrap(err, "persist", string(path))
 	}
@@ -307,8 +316,7 @@ func (p *Persister) install(
 	res *proto.PersistResult, n *inodestore.Inode, seen *ufs.Entry,
 ) (_ ufs.Entry, err error) {
 	isForeign := func(e *ufs.Entry) bool {
-		return e.Name != "" && (k.Fingerprint == "" || k.Fingerprint != e.Fingerprint) &&
-			(n.Unpublished || e.Dir || e.Symlink != "" || p.State.Outdated(n, at.Path(), *e))
+		return (k.Fingerprint == "" || k.Fingerprint != e.Fingerprint) && p.isInTheWay(*e, n, at.Path())
 	}
 	if seen == nil || isForeign(seen) { // The condition covers any other change since.
 		seen, err = find(ctx, at)
@@ -381,19 +389,6 @@ func (p *Persister) authorize(
 	}
 	writer.Lock = lock
 	return n, p.stores.PersistAncestors(ctx, &writer, at, at.Path())
-}
-
-// conflict handles an unpersisted file whose under-store path another program has written to. An
-// empty file is replaced in the namespace by the store's entry, which loses no data. Any other file
-// stays in the persist queue, and the returned error is shown to the operator.
-func (p *Persister) conflict(lock *namespace.PathLock, at understore.Location, n *inodestore.Inode) error {
-	path := at.Path()
-	if n.Length > 0 || n.Writing {
-		return dfs.Errorf(dfs.AlreadyExists, "persist", string(path),
-			"another program created or changed this path in the under store: "+
-				"keep both by renaming this file with 'forebay fs mv', or discard it with 'forebay fs rm'")
-	}
-	return p.stores.LoadStoredContent(p.Ctx, lock, at, n)
 }
 
 func persistedCommand(res *proto.PersistResult) *proto.WorkerCommand {
