@@ -81,3 +81,13 @@ func TestResolve(t *testing.T) {
 		t.Error("a loop resolves")
 	}
 }
+
+// TestContainingDeepPath checks that the work does not grow with the depth of a path.
+func TestContainingDeepPath(t *testing.T) {
+	table := tableOf(t, "1 1 8:1 / / rw - ext4 /dev/sda rw\n2 1 0:50 / /data rw - fuse.forebay s3://data rw\n")
+	path := "/data" + strings.Repeat("/n", 4096)
+	var found *Mount
+	if n := testing.AllocsPerRun(1, func() { found = table.Containing(path) }); found == nil || n > 20 {
+		t.Errorf("found %v with %v allocations", found, n)
+	}
+}

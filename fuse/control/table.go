@@ -35,6 +35,7 @@ type Table struct {
 	ids     map[place]int
 	forebay map[int]*Mount    // by ID
 	targets map[string]string // caches readLink
+	longest int               // the length of the longest mount point, in bytes
 }
 
 // place is where a mount is attached. parent is noMount if the table lacks the parent.
@@ -68,6 +69,7 @@ func newTable(entries []*mountinfo.Info) *Table {
 		}
 
 		t.ids[at] = e.ID
+		t.longest = max(t.longest, len(e.Mountpoint))
 		if e.FSType == "fuse.forebay" {
 			t.forebay[e.ID] = newMount(e)
 		}
@@ -100,6 +102,10 @@ func (t *Table) Containing(path string) *Mount {
 	dir := "/"
 	for name := range strings.SplitSeq(path, "/") {
 		dir = filepath.Join(dir, name)
+		if len(dir) > t.longest { // Resolve calls this for every start of a path, so stop early.
+			break
+		}
+
 		for {
 			above, mounted := t.ids[place{id, dir}]
 			if !mounted {
