@@ -164,7 +164,7 @@ func (ms *Mounts) find(ctx context.Context, p operand) (*localPath, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case at.Mount == nil && filepath.IsAbs(text) && at.Entrance == "":
+	case at.Mount == nil && at.Entrance == "": // as on a machine without FUSE mounts
 		return nil, nil
 	case at.Mount == nil:
 		return nil, dfs.Errorf(dfs.InvalidArgument, "resolve", text,
