@@ -71,7 +71,7 @@ func (p *Persister) recheckRival(n *inodestore.Inode, state *attempt) {
 	})
 }
 
-// isStillInTheWay reports whether the store shows that rival is unchanged, and n may not replace it.
+// isStillInTheWay reports whether the store still has rival, and n may not replace it.
 func (p *Persister) isStillInTheWay(rival *rivalError, n *inodestore.Inode) bool {
 	ctx, cancel := p.Host.WithTimeout(p.Ctx, understore.OperationTimeout)
 	defer cancel()
