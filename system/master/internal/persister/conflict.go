@@ -53,15 +53,18 @@ func (p *Persister) recheckRival(n *inodestore.Inode, state *attempt) {
 
 	p.pendingResults[mount]++
 	state.until = p.Host.Now().Add(Lease)
+
 	p.Host.Go("persist-recheck", func() {
 		defer p.removePending(mount)
+
 		if p.results.Acquire(p.Ctx, mount, 1) != nil {
 			return
 		}
 		defer p.results.Release(mount, 1)
 
 		if p.isStillInTheWay(rival, n) {
-			p.endAttempt(&proto.PersistResult{Inode: uint64(n.ID), Version: n.Version, UfsPath: string(rival.path)}, rival)
+			res := &proto.PersistResult{Inode: uint64(n.ID), Version: n.Version, UfsPath: string(rival.path)}
+			p.endAttempt(res, rival)
 			return
 		}
 
