@@ -109,23 +109,20 @@ func TestRenameResumes(t *testing.T) {
 		ufstest.Put(t.Context(), t, s, fmt.Sprintf("from/%02d", i), []byte(fmt.Sprint(i)))
 	}
 
-	cut, ok := 0, false
-	for wait := time.Millisecond; !ok; wait = wait * 3 / 2 {
+	var progress ufs.RenameProgress
+	cut := 0
+	for wait := time.Millisecond; ; wait = wait * 3 / 2 {
 		ctx, cancel := context.WithTimeout(t.Context(), wait)
-		err := s.Rename(ctx, "from", "to", ufs.RenameOptions{Resume: cut > 0})
+		err := s.Rename(ctx, "from", "to", ufs.RenameOptions{Resume: cut > 0, Progress: &progress})
 		cancel()
 
-		switch {
-		case err == nil:
-			ok = true
-		case dfs.IsKind(err, dfs.DeadlineExceeded):
-			cut++
-		case dfs.IsKind(err, dfs.NotFound): // The previous attempt timed out after its last step.
-			_, err = s.Stat(t.Context(), "to")
-			ok = err == nil
-		default:
+		if err == nil {
+			break
+		}
+		if !dfs.IsKind(err, dfs.DeadlineExceeded) {
 			t.Fatalf("after %d timeouts: %v", cut, err)
 		}
+		cut++
 	}
 
 	if cut == 0 {
