@@ -120,6 +120,25 @@ func TestMountStoreOffline(t *testing.T) {
 	m.ok(mount + "; echo again > mnt/new; umount mnt")
 }
 
+// TestMountStoreWaitsBeforeOffline checks that a store which comes up late, as at boot, does not
+// leave a writable mount read-only.
+func TestMountStoreWaitsBeforeOffline(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "cached")
+	m := newMachine(t, root).with(b.variables()...)
+	const mount = "forebay mount s3://data mnt"
+	m.ok("mkdir mnt; " + mount + " --background; cat mnt/file; forebay umount mnt")
+
+	b.down.Store(true)
+	m.ok(mount+" --background --wait 1s; cat mnt/file; forebay umount mnt", "offline", "cached")
+	m.ok(mount+" --background --wait 1h --read-only; forebay umount mnt", "offline")
+
+	m.start(mount+" --wait 1h", "still trying")
+	b.down.Store(false)
+	m.ok("until mountpoint -q mnt; do sleep 0.1; done; echo new > mnt/file; forebay umount mnt")
+	b.has("file", "new\n")
+}
+
 // TestMountStoreOfflineWithProvider checks an offline start while the store never answers, and the
 // program that provides the credentials hangs.
 func TestMountStoreOfflineWithProvider(t *testing.T) {

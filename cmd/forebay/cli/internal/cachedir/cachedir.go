@@ -116,6 +116,7 @@ type Request struct {
 	Location   string // distinguishes stores that have the same URI
 	MountPoint string // absolute, without symbolic links
 	Snapshot   string // identifies the dataset snapshot to mount; empty for the live files
+	Options    string // as in Record
 	// Shared means that modes decide who may read. Claim then returns Conflict if the cache that
 	// has them is borrowed.
 	Shared bool
@@ -161,12 +162,12 @@ func Exists(r Request) bool {
 }
 
 // Covering returns the URI of the store whose free cache suits the snapshot of r best,
-// which is r.Store or one above it. The cache must have the given Record.Options. If r.Resuming,
-// it is the one that the FUSE mount had. Covering returns "" if there is none.
-func Covering(r Request, options string) string {
+// which is r.Store or one above it. If r.Resuming, it is the one that the FUSE mount had. Covering
+// returns "" if there is none.
+func Covering(r Request) string {
 	best := Record{UsedBytes: -1}
 	for _, d := range list(r.Root) {
-		covers := strings.HasPrefix(r.Store+"/", d.Record.Store+"/") && d.Record.Options == options
+		covers := strings.HasPrefix(r.Store+"/", d.Record.Store+"/") && d.Record.Options == r.Options
 		switch {
 		case !covers:
 		case r.Resuming && d.isUnfinishedAt(r.MountPoint):
@@ -182,6 +183,18 @@ func Covering(r Request, options string) string {
 }
 
 func (d *Dir) isFor(r Request) bool { return strings.HasPrefix(filepath.Base(d.Path), namePrefix(r)) }
+
+// suits reports whether r may claim d, which is a cache of its store.
+func (d *Dir) suits(r Request) bool {
+	switch {
+	case r.Principal != "" && r.Principal != d.Record.Principal:
+		return false
+	case r.Snapshot == "":
+		return !d.Record.SnapshotsOnly
+	}
+	// Other options would empty the cache, which a borrower must not do.
+	return d.Record.SnapshotsOnly || d.Record.Options == r.Options
+}
 
 // MakeRoot creates the directory that holds all caches. It refuses one that another user controls.
 func MakeRoot(root string) error {
@@ -219,8 +232,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	var candidates []*Dir
 	for _, d := range list(r.Root) {
 		switch {
-		case d.isFor(r) && d.Record.SnapshotsOnly && r.Snapshot == "":
-		case d.isFor(r) && (r.Principal == "" || r.Principal == d.Record.Principal):
+		case d.isFor(r) && d.suits(r):
 			candidates = append(candidates, d)
 		case !d.isFor(r) && d.isObsolete(now):
 			d.remove()

@@ -103,3 +103,13 @@ func SizeFlag(text string) (int64, error) {
 	size, err := config.ParseSize(text)
 	return int64(size), err
 }
+
+// RefuseFlags returns InvalidArgument, with the reason, if the user has given one of the flags.
+func RefuseFlags(cmd *cobra.Command, reason string, names ...string) error {
+	for _, name := range names {
+		if cmd.Flags().Changed(name) {
+			return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--"+name, "%s", reason)
+		}
+	}
+	return nil
+}

@@ -362,16 +362,17 @@ func (d *daemon) run(ctx context.Context, store storeFlags) error {
 var startBackoff = flow.Backoff{Base: 200 * time.Millisecond, Max: 2 * time.Second, Jitter: .5}
 
 // retryWhileDown calls try, and repeats it for d.wait while it fails because a server is down.
-// It reports any other failure to the supervisor.
-func (d *daemon) retryWhileDown(ctx context.Context, try func() error) error {
+// It tells try which attempt is the last, and reports any other failure to the supervisor.
+func (d *daemon) retryWhileDown(ctx context.Context, try func(last bool) error) error {
 	deadline := d.h.Now().Add(d.wait)
 	for attempt := 1; ; attempt++ {
-		err := try()
+		last := !d.h.Now().Before(deadline)
+		err := try(last)
 		down := dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded)
 		if err != nil && !down {
 			d.options.Supervisor.ReportStartFailure()
 		}
-		if !down || !d.h.Now().Before(deadline) {
+		if !down || last {
 			return err
 		}
 
@@ -456,7 +457,7 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 	if !o.Supervisor.Resuming() {
 		// Skip this check when resuming after a crash. Applications are blocked until the daemon
 		// serves again, and their requests may not need the cluster.
-		if err := d.retryWhileDown(ctx, func() error { return checkRoot(ctx, c, &o) }); err != nil {
+		if err := d.retryWhileDown(ctx, func(bool) error { return checkRoot(ctx, c, &o) }); err != nil {
 			return err
 		}
 	}

@@ -60,15 +60,6 @@ func (s *storeFlags) register(cmd *cobra.Command) {
 
 // parse checks that the flags suit the operands, and completes s.
 func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
-	refuse := func(reason string, flags ...string) error {
-		for _, name := range flags {
-			if cmd.Flags().Changed(name) {
-				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--"+name, "%s", reason)
-			}
-		}
-		return nil
-	}
-
 	if err := cmdline.CheckStoreURI(args[0]); err != nil {
 		return err
 	}
@@ -79,7 +70,8 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 	if len(args) == 1 && strings.Contains(args[0], "://") {
 		return dfs.Errorf(dfs.InvalidArgument, "mount", args[0], "add the directory at which to mount it")
 	} else if len(args) == 1 {
-		return refuse("it applies only to a STORE: for the stores of a cluster, see 'forebay fs mount'",
+		return cmdline.RefuseFlags(cmd,
+			"it applies only to a STORE: for the stores of a cluster, see 'forebay fs mount'",
 			"option", "sync", "cache-dir", "cache-size")
 	}
 
@@ -104,7 +96,8 @@ func (s *storeFlags) parse(cmd *cobra.Command, args []string) (err error) {
 		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--cache-size", "want at least %v",
 			config.Size(cachedir.MinCapacityBytes))
 	}
-	return refuse("it applies only to a cluster, so remove either it or STORE", "root", "master", "certs", "user")
+	return cmdline.RefuseFlags(cmd, "it applies only to a cluster, so remove either it or STORE",
+		"root", "master", "certs", "user")
 }
 
 // parseSnapshot sets s.uri, and the dataset snapshot that STORE or a flag selects. An empty name,
@@ -185,7 +178,8 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	}
 
 	var store *standalone.Store
-	err = d.retryWhileDown(ctx, func() (err error) {
+	err = d.retryWhileDown(ctx, func(last bool) (err error) {
+		cfg.AllowOffline = last || cfg.ReadOnly // An offline mount stays read-only when its store returns.
 		store, err = standalone.Start(ctx, d.h, cfg)
 		return err
 	})

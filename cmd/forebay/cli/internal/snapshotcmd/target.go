@@ -70,7 +70,8 @@ func (s commands) onDirectory(cmd *cobra.Command, do func(context.Context, *targ
 func (s commands) onCluster(
 	cmd *cobra.Command, t *target, places []string, do func(context.Context, *target) error,
 ) error {
-	if err := refuseFlags(cmd, "it applies only if DIR is the URI of a store", "option", "manifest-from"); err != nil {
+	err := cmdline.RefuseFlags(cmd, "it applies only if DIR is the URI of a store", "option", "manifest-from")
+	if err != nil {
 		return err
 	}
 
@@ -106,7 +107,8 @@ func (s commands) onCluster(
 
 // onStore calls do with a cluster that runs in this process.
 func (s commands) onStore(cmd *cobra.Command, t *target, uris []string, do func(context.Context, *target) error) error {
-	if err := refuseFlags(cmd, "it applies only to a cluster", "master", "user", "certs", "detach"); err != nil {
+	err := cmdline.RefuseFlags(cmd, "it applies only to a cluster", "master", "user", "certs", "detach")
+	if err != nil {
 		return err
 	}
 
@@ -158,15 +160,6 @@ func (t *target) importNames(ctx context.Context) error {
 		_, err := admin.For(t.client).ImportSnapshot(ctx, t.dir, name, admin.SnapshotOptions{Repository: t.repository})
 		if err != nil && !(dfs.IsKind(err, dfs.AlreadyExists) && t.repository == t.dir) {
 			return err
-		}
-	}
-	return nil
-}
-
-func refuseFlags(cmd *cobra.Command, reason string, names ...string) error {
-	for _, name := range names {
-		if cmd.Flags().Changed(name) {
-			return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--"+name, "%s", reason)
 		}
 	}
 	return nil

@@ -58,13 +58,13 @@ func SplitSnapshotURI(uri string) (store string, s Snapshot, _ error) {
 // inOuterStore returns cfg for the store above the snapshot's directory whose cache it should use.
 // It reports false if there is none.
 func inOuterStore(ctx context.Context, cfg Config) (Config, bool) {
-	mountOptions, driverOptions := splitOptions(cfg.Options)
+	_, driverOptions := splitOptions(cfg.Options)
 	own, err := drivers.FindUserStore(ctx, cfg.URI, driverOptions)
 	if err != nil || cfg.Snapshot.Name == "" || cfg.Snapshot.RepositoryURI != "" {
 		return cfg, false
 	}
 
-	uri := cachedir.Covering(requestFor(cfg, own), describeOptions(mountOptions))
+	uri := cachedir.Covering(requestFor(cfg, own))
 	if uri == "" || uri == own.URI {
 		return cfg, false
 	}

@@ -57,6 +57,7 @@ type Config struct {
 	Options      map[string]string // as for an under-store mount
 	ReadOnly     bool
 	AllowOther   bool // other users may access the FUSE mount
+	AllowOffline bool // the cache may be served without the store
 	SyncInterval time.Duration
 	Snapshot     Snapshot
 
@@ -87,8 +88,8 @@ type Store struct {
 }
 
 // Start checks that the store can be listed, and starts its servers. If the check fails, Start
-// creates nothing, but it serves the cache of a store that is unreachable. The caller must call
-// Close.
+// creates nothing, but with cfg.AllowOffline it serves the cache of a store that is unreachable.
+// The caller must call Close.
 func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	if outer, ok := inOuterStore(ctx, cfg); ok {
 		s, err := startStore(ctx, h, outer)
@@ -102,6 +103,7 @@ func Start(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 func requestFor(cfg Config, store *drivers.UserStore) cachedir.Request {
 	r := cachedir.Request{
 		Root: cfg.CacheRoot, Store: store.URI, Location: store.Location, MountPoint: cfg.MountPoint,
+		Options:  describeOptions(cfg.Options),
 		Resuming: cfg.Resuming, Shared: cfg.AllowOther && !filepath.IsAbs(store.URI),
 	}
 	if cfg.Snapshot.Name != "" {
@@ -130,7 +132,7 @@ func startStore(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	var access drivers.Access
 	var outage error
 	if !cfg.Resuming {
-		cached := cachedir.Exists(request)
+		cached := cfg.AllowOffline && cachedir.Exists(request)
 		access, err = check(ctx, h, cfg, found, cached)
 		if cached && drivers.IsUnreachable(err) && access.Principal != "" {
 			outage = err
@@ -439,10 +441,10 @@ func (s *Store) stopServers() (err error) {
 }
 
 // describeOptions returns the value of cachedir.Record.Options, which is not empty.
-func describeOptions(mountOptions map[string]string) string {
+func describeOptions(options map[string]string) string {
 	var settings []string
 	for _, name := range metadataOptions {
-		if value, set := mountOptions[name]; set {
+		if value, set := options[name]; set {
 			settings = append(settings, name+"="+value)
 		}
 	}
