@@ -50,6 +50,27 @@ func TestSnapshotsInStore(t *testing.T) {
 	m.awaitNothingLeft()
 }
 
+// TestSnapshotAwaitsUploads checks that a snapshot by URI is refused while one of the user's mounts
+// may have files that the store lacks.
+func TestSnapshotAwaitsUploads(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "set/a", "first")
+	m := newMachine(t, root).with(b.variables()...)
+	const mount = "forebay mount s3://data/set mnt --write-back"
+	const create = "forebay snapshot create s3://data/set v1"
+	m.ok("mkdir mnt")
+
+	b.refuseWrites.Store(true)
+	p := m.start(mount+" --fsname other", "is mounted")
+	m.ok("echo second > mnt/b")
+	m.fails(create, "wait for the uploads", "/b")
+	m.crash(p)
+
+	b.refuseWrites.Store(false)
+	m.ok(mount+" --background; echo third > mnt/c; fusermount3 -u mnt; "+create, "3 files")
+	m.awaitNothingLeft()
+}
+
 // TestMountSnapshotUsesCache checks that the mount of a snapshot fetches nothing that a mount of
 // the whole bucket has cached, and that it then works offline and survives a crash.
 func TestMountSnapshotUsesCache(t *testing.T) {
@@ -102,6 +123,7 @@ func TestSnapshotBorrowsCache(t *testing.T) {
 
 	m.fails(live+" --allow-other", "has the modes of its files")
 	m.ok(live+"; forebay umount live; forebay umount v1", "is using the cache")
+	m.ok(fixed + " -O dir_mode=777; forebay umount v1") // With other options, it must not borrow the cache.
 	m.ok(live+" --allow-other; stat -c %a live/token", "600")
 
 	// In this order, the snapshot gets a cache of its own, which the live files never take.

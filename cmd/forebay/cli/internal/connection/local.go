@@ -410,28 +410,61 @@ const (
 )
 
 // AwaitUploads waits until the caller's standalone mounts have no pending files that may be below
-// the store's URI. It returns UnderStore if those keep coming, or fail.
+// the store's URI. It fails if those keep coming or fail, and if such a mount cannot be asked.
 func AwaitUploads(ctx context.Context, uri string) error {
-	table, err := control.ReadTable()
+	mounts, err := ReadMounts()
 	if err != nil { // Without /proc, nothing can have been mounted for this process.
 		return nil
 	}
 
-	inside := func(a, b string) bool { return strings.HasPrefix(a+"/", b+"/") }
-	deadline := time.Now().Add(uploadsTimeout)
-	for _, m := range table.Mounts {
-		if m.Owner != os.Geteuid() || m.ReadOnly || !(inside(uri, m.Source) || inside(m.Source, uri)) {
+	daemons := mounts.Finishing(ctx)
+	for _, m := range mounts.Mounts {
+		if m.Owner != os.Geteuid() || m.ReadOnly {
 			continue
 		}
 
-		d, err := m.Daemon(ctx)
-		for err == nil && d.Measure(ctx) == nil && d.Usage.PendingUploads > 0 {
-			if d.Usage.UploadError != "" || time.Now().After(deadline) {
-				return dfs.Errorf(dfs.UnderStore, "wait for the uploads to", uri, "your mount at %s has %d pending "+
-					"file(s): see 'forebay status', or give a path under that mount", m.Point, d.Usage.PendingUploads)
-			}
-			time.Sleep(uploadsPoll)
+		d, err := mounts.daemon(ctx, m)
+		if err == nil {
+			daemons = append(daemons, d)
+		} else if overlap(uri, m.Source) {
+			return err
+		}
+	}
+
+	for _, d := range daemons {
+		if !overlap(uri, d.Source) {
+			continue
+		}
+		if err := awaitDaemonUploads(ctx, d); err != nil {
+			return err
 		}
 	}
 	return ctx.Err()
+}
+
+// overlap reports whether one of two URIs is at or below the other.
+func overlap(a, b string) bool {
+	a = strings.TrimSuffix(a, "/") + "/"
+	b = strings.TrimSuffix(b, "/") + "/"
+	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
+}
+
+func awaitDaemonUploads(ctx context.Context, d *control.Daemon) error {
+	const op = "wait for the uploads of the FUSE mount at"
+	for deadline := time.Now().Add(uploadsTimeout); ; time.Sleep(uploadsPoll) {
+		err := d.Measure(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case err != nil && d.Unmounted: // It has exited.
+			return nil
+		case err == nil && d.Usage.Error == "" && d.Usage.PendingUploads == 0:
+			return nil
+		case d.Usage != nil && d.Usage.UploadError != "":
+			return dfs.Errorf(dfs.UnderStore, op, d.Point, "%s: see 'forebay status'", d.Usage.UploadError)
+		case time.Now().After(deadline):
+			return dfs.Errorf(dfs.UnderStore, op, d.Point,
+				"they have not ended in %v: see 'forebay status', or give a path under that mount", uploadsTimeout)
+		}
+	}
 }
