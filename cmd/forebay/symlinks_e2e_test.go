@@ -38,6 +38,11 @@ func TestMountStoreSymlinks(t *testing.T) {
 	writer.fails("ln -s step9 mnt/taken", "File exists")
 	b.has("taken", "theirs")
 
+	// The writer has just listed the directory, and so does not look for the reader's new link.
+	writer.ok("mkdir mnt/run; ls mnt/run")
+	reader.ok("ln -s first mnt/run/best")
+	writer.ok("ln -sfn second mnt/run/best; readlink mnt/run/best; rm -r mnt/run", "second")
+
 	reader.ok("fusermount3 -u mnt; forebay mount s3://data mnt --background")
 	reader.ok("cat mnt/latest/model; ls mnt/moved mnt/moved/sub | xargs; ls -F mnt | xargs", "ten",
 		"mnt/moved: dangling file sub mnt/moved/sub: bytes file odd", "empty latest@ moved/ step10/ step9/ taken")

@@ -229,6 +229,9 @@ func symlinkLocked(
 		r.Stored = &entry
 		return nil
 	})
+	if dfs.IsKind(err, dfs.AlreadyExists) { // As `ln -f` does, the caller may look at the rival next.
+		c.Stores.Resync(ctx, r.Lock, p)
+	}
 	if err != nil {
 		return nil, dfs.Wrap(err, what, string(p))
 	}
