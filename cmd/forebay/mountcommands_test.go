@@ -285,6 +285,13 @@ func TestOrdinaryToolsForOtherUsers(t *testing.T) {
 
 			other.fails("forebay umount mnt", "another user")
 			m.ok("forebay umount mnt")
+
+			if kind == "standalone" {
+				m.fails(mount+" -O dir_mode=777", "would open its private files")
+				m.ok(mount, "private on another mount")
+				staysPrivate("true", "moved/renamed")
+				m.ok("forebay umount mnt")
+			}
 		})
 	}
 }

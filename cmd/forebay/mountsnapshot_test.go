@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/minio/minio-go/v7"
+
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
 )
 
@@ -160,6 +162,9 @@ func TestSnapshotStoredElsewhere(t *testing.T) {
 	b.refuseWrites.Store(false)
 	m.ok("forebay snapshot rm s3://data/kept v1; " + create)
 	m.ok(mount+"v1"+from+read, "second")
+
+	must(t, b.client.RemoveObject(t.Context(), "data", "set/a", minio.RemoveObjectOptions{}))
+	m.ok("forebay snapshot verify s3://data/set v1"+from, "intact")
 	m.awaitNothingLeft()
 }
 

@@ -66,6 +66,8 @@ type Record struct {
 	Public    bool   `json:"public"`
 	POSIX     bool   `json:"posix"`
 	NoPrefix  bool   `json:"noPrefix,omitempty"`
+	// Shared is that of the Request.
+	Shared bool `json:"shared,omitempty"`
 
 	// A mount of a dataset snapshot borrows the cache of the live files if that is free. LivePoint
 	// and LastSnapshot let each kind of mount find its cache again, and SnapshotsOnly marks a cache
@@ -282,6 +284,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 
 	d.Record.Store = r.Store
 	d.Record.MountPoint = r.MountPoint
+	d.Record.Shared = r.Shared
 	d.Record.Borrower = borrower
 	if r.Snapshot != "" {
 		d.Record.LastSnapshot = r.Snapshot

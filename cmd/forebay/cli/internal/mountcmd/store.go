@@ -298,6 +298,8 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	}
 	if r.PrivateSnapshot {
 		con.Printf("Other users may not read it, unless you run 'forebay snapshot chmod' in a mount of %s.\n", r.Store)
+	} else if r.Shared && !r.POSIX && r.Commit == "" {
+		con.Printf("A bucket has no modes, so files that are private on another mount are not private here.\n")
 	}
 
 	con.Printf("Cache: %s of %s used, in %s\n",

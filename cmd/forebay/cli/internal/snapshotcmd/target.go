@@ -127,8 +127,13 @@ func (s commands) onStore(cmd *cobra.Command, t *target, uris []string, do func(
 		return err
 	}
 
+	mustExist := uris[0]
+	if cmd.Flags().Changed("manifest-from") { // The live files may all be gone.
+		mustExist = uris[1]
+	}
+
 	ctx := cmd.Context()
-	cluster, err := standalone.StartTemporary(ctx, s.h, uris, options)
+	cluster, err := standalone.StartTemporary(ctx, s.h, uris, mustExist, options)
 	if err != nil {
 		return err
 	}

@@ -266,6 +266,12 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		loadedWith += access.Commit // An imported dataset snapshot keeps its store mounted.
 	}
 
+	if loadedWith != record.Options && record.Shared && !record.SnapshotsOnly && s.Dir.HasState() {
+		return dfs.Errorf(dfs.Conflict, "mount", s.store.URI, "its cache was filled with other options (%s), and "+
+			"emptying it would open its private files to other users: give those options, or mount once with the "+
+			"new ones but without --allow-other", record.Options)
+	}
+
 	if loadedWith != record.Options || access.StoreID != record.StoreID {
 		if err := s.discard(ctx); err != nil {
 			return err

@@ -30,14 +30,16 @@ type Temporary struct {
 }
 
 // StartTemporary mounts the stores in a new cluster, whose state is in the directory for temporary
-// files. The options are for the first store, and for the others of its kind. The caller must call
-// Close.
-func StartTemporary(ctx context.Context, h host.Host, uris []string, options map[string]string) (*Temporary, error) {
+// files. The options are for the first store, and for the others of its kind. It returns NotFound
+// if mustExist, which is one of the uris, is a prefix without objects. The caller must call Close.
+func StartTemporary(
+	ctx context.Context, h host.Host, uris []string, mustExist string, options map[string]string,
+) (*Temporary, error) {
 	t := &Temporary{}
 	var mounts []admin.Mount
 	driverOptions := map[string]map[string]string{}
-	for i, uri := range uris {
-		m, store, err := findTemporary(ctx, h, uri, optionsFor(uri, uris[0], options), i == 0)
+	for _, uri := range uris {
+		m, store, err := findTemporary(ctx, h, uri, optionsFor(uri, uris[0], options), uri == mustExist)
 		if err != nil {
 			return nil, err
 		}
