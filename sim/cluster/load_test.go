@@ -63,6 +63,20 @@ func TestLoadIntoFullCache(t *testing.T) {
 	}
 }
 
+// TestLoadLargerThanCache checks that a load does not keep fetching a file that evicts itself.
+func TestLoadLargerThanCache(t *testing.T) {
+	const size = 40 << 20
+	b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, WorkerBytes: 24 << 20, Jobs: true})
+	b.step("write", func(ctx context.Context) error {
+		return b.client.WriteFile(ctx, "/large", make([]byte, size), client.WithWriteType(dfs.WriteThrough))
+	})
+
+	j := b.waitForJob(b.submitJob(&proto.JobSpec{Kind: job.Load, Paths: []string{"/large"}}))
+	if !dfs.IsKind(admin.JobError(j), dfs.NoSpace) || j.Counts.Bytes > 4*size || j.Counts.Failed != 1 {
+		t.Errorf("job = %v, want NoSpace after at most %d bytes", j, 4*size)
+	}
+}
+
 // TestStalledJobIsAProblem checks that the leader reports a job that no executor runs, until it
 // ends.
 func TestStalledJobIsAProblem(t *testing.T) {

@@ -258,7 +258,8 @@ func (s *Scheduler) finish(now time.Time, t *task, r *proto.ReportTaskRequest) {
 		}
 
 		if r.Error != nil { // The attempt stopped early, so count the files that it did not reach as failed.
-			total.Failed += max(t.Files-done-vanished-counts.Failed, 1)
+			failed := max(t.Files-done-vanished, counts.Failed, 1)
+			total.Failed += failed - counts.Failed
 			if t.Action == proto.JobAction_JOB_WORK {
 				reason = fmt.Sprintf("from %q to %q: %s", t.Range.GetAfter(), t.Range.GetLast(), reason)
 			}

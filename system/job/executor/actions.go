@@ -37,13 +37,16 @@ var actions = map[string]action{
 // hasNoData reports whether a file is empty or incomplete.
 func hasNoData(s *dfs.FileStatus) bool { return s.Length == 0 || !s.Completed }
 
-// load caches a file. The number of replicas is the job's replica count or the file's minimum
-// replication, whichever is larger, and at least one.
+// load caches a file.
 func load(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if hasNoData(s) {
 		return outcome{unchanged: true}, nil
 	}
-	return t.cacheWhatFits(ctx, s, max(t.job.Spec.Replicas, s.ReplicationMin, 1))
+	return t.cacheWhatFits(ctx, s, t.replicasToLoad(s))
+}
+
+func (t *attempt) replicasToLoad(s *dfs.FileStatus) int32 {
+	return max(t.job.Spec.Replicas, s.ReplicationMin, 1)
 }
 
 // replicate is like load, but skips files that require no replicas.
@@ -143,6 +146,7 @@ func (t *attempt) cache(ctx context.Context, s *dfs.FileStatus, copies int32) (o
 // free drops a file's cached copies, if the master allows it.
 func free(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	if s.Pinned && !t.job.Spec.Force {
+		t.warn("pinned files stay cached: unpin them, or add --force")
 		return outcome{unchanged: true}, nil
 	}
 	n, err := t.c.Free(ctx, string(s.Path), client.FreeOptions{Force: t.job.Spec.Force})

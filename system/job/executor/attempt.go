@@ -253,6 +253,7 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus) {
 	var done outcome
 	var err error
+	var transferred int64
 	tries := fileTries
 	look := t.statOptions()
 	if t.job.Spec.Kind == job.Consistency {
@@ -262,6 +263,8 @@ func (t *attempt) processFile(ctx context.Context, do action, s *dfs.FileStatus)
 	for n := 1; ; n++ {
 		done, err = do(t, ctx, s)
 		t.addBytes(done.bytes)
+		transferred += done.bytes
+		err = t.stopIfThrashing(s, transferred, err)
 		if err == nil || isPermanent(err) || n == tries || t.h.Sleep(ctx, filePause<<n) != nil {
 			break
 		}

@@ -6,10 +6,23 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/job"
 )
 
 // maxEvictedNamed limits how many evicted files a load names.
 const maxEvictedNamed = 10
+
+// stopIfThrashing returns err, or NoSpace if a load of s has failed for lack of space although it has
+// fetched more than the whole file. The workers then evict the file to make room for its own pages,
+// and each retry would fetch it again.
+func (t *attempt) stopIfThrashing(s *dfs.FileStatus, fetchedBytes int64, err error) error {
+	needed := s.Length * int64(t.replicasToLoad(s))
+	if t.job.Spec.Kind != job.Load || !dfs.IsKind(err, dfs.ResourceExhausted) || fetchedBytes <= needed {
+		return err
+	}
+	return dfs.Errorf(dfs.NoSpace, job.Load, string(s.Path),
+		"the cache evicts %s as fast as it is loaded: load less, unpin files, or enlarge the cache", s.Path)
+}
 
 // checkStillCached is the final step of a load. It counts as failed the files that the workers have
 // evicted again, which a full cache does to make room for the job's own later files.
