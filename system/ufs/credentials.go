@@ -66,8 +66,7 @@ type Identity struct {
 	// Name reveals no secret, and stays the same when temporary credentials are renewed.
 	Name string
 	// Fetch is set if the credentials come from another server or program. It obtains them, and
-	// reports whether there are any. key is their ID if that can change while Name does not, unless
-	// they are temporary.
+	// reports whether there are any. key is their ID if that can change while Name does not.
 	Fetch func(context.Context) (key string, found bool, err error)
 }
 

@@ -194,8 +194,6 @@ func fetchKey(ctx context.Context, cfg aws.Config) (key string, found bool, _ er
 	case err != nil:
 		return "", false, dfs.Errorf(dfs.PermissionDenied, "obtain AWS credentials", "",
 			"%v: log in again, or check the profile", err)
-	case credentials.CanExpire:
-		return "", true, nil
 	}
 	return credentials.AccessKeyID, true, nil
 }

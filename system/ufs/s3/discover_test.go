@@ -130,6 +130,11 @@ func testIdentify(t *testing.T) {
 			t.Errorf("two profiles of one name count as the same: %q, %v", got.Name, err)
 		}
 		principals[got.Name] = true
+
+		// One program can provide the sessions of several users.
+		if id, _, err := got.Fetch(t.Context()); id != key || err != nil {
+			t.Errorf("the temporary key is %q, want %q: %v", id, key, err)
+		}
 	}
 
 	setUser(t, "AWS_PROFILE=broken")
