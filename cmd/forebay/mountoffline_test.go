@@ -182,6 +182,7 @@ func TestMountStoreMistypedPrefix(t *testing.T) {
 	}
 
 	const mount = "forebay mount s3://data/mark mnt --background"
+	m.fails(mount+" --profile lab", "-O profile=lab")
 	m.fails(mount+" --read-only", "nothing below this prefix")
 	m.ok(mount+"; echo x > mnt/file; umount mnt", "nothing below s3://data/mark")
 	m.ok(mount+" --read-only; cat mnt/file; umount mnt", "x")

@@ -125,7 +125,6 @@ func TestSnapshotBorrowsCache(t *testing.T) {
 
 	m.fails(live+" --allow-other", "has the modes of its files")
 	m.ok(live+"; forebay umount live; forebay umount v1", "is using the cache")
-	m.ok(fixed + " -O dir_mode=777; forebay umount v1") // With other options, it must not borrow the cache.
 	m.ok(live+" --allow-other; stat -c %a live/token", "600")
 
 	// In this order, the snapshot gets a cache of its own, which the live files never take.
@@ -135,6 +134,17 @@ func TestSnapshotBorrowsCache(t *testing.T) {
 	m.ok("forebay mount s3://data other --background; cat other/token; forebay umount other", "secret")
 	m.ok(fixed + "; cksum v1/a; forebay umount v1")
 	m.awaitNothingLeft()
+}
+
+// TestSnapshotSparesCache checks that a snapshot with other options leaves the live cache alone.
+func TestSnapshotSparesCache(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "token", "secret")
+	m := newMachine(t, root).with(b.variables()...)
+	const live = "forebay mount s3://data mnt --background -O dir_mode=777"
+	m.ok("mkdir mnt; " + live + "; chmod 600 mnt/token; forebay umount mnt; forebay snapshot create s3://data v1")
+	m.ok("forebay mount s3://data/.snapshot/v1 mnt --background; forebay umount mnt")
+	m.ok(live + "; test $(stat -c %a mnt/token) = 600; forebay umount mnt")
 }
 
 // TestSnapshotStoredElsewhere checks a snapshot whose repository is in another directory.
@@ -166,6 +176,14 @@ func TestSnapshotStoredElsewhere(t *testing.T) {
 	must(t, b.client.RemoveObject(t.Context(), "data", "set/a", minio.RemoveObjectOptions{}))
 	m.ok("forebay snapshot verify s3://data/set v1"+from, "intact")
 	m.awaitNothingLeft()
+}
+
+// TestSnapshotWithoutAccount checks a user ID that has no name, as in many containers.
+func TestSnapshotWithoutAccount(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "content")
+	m := newMachine(t, 54321).with(b.variables()...)
+	m.ok("forebay snapshot create s3://data v1; forebay snapshot verify s3://data v1", "1 files", "intact")
 }
 
 // TestSnapshotOfDirectory checks the URI of a local directory.

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/user"
 	"runtime"
+	"strconv"
 	"strings"
 
 	"github.com/forebay/forebay/system/config"
@@ -319,12 +320,15 @@ func parsePeers(c *config.Master) ([]journal.Member, error) {
 // rootURI returns the under store that a new cluster mounts at /, or "".
 func rootURI(c *config.Master) string { return c.Root.URI }
 
-// processUser returns the user and group of the process, or root if they are unknown.
+// processUser returns the user and group of the process. A user without an account, as in many
+// containers, is named by its ID, as clients name it.
 func processUser() (name, group string) {
-	u, err := user.Current()
+	id := strconv.Itoa(os.Geteuid())
+	u, err := user.LookupId(id)
 	if err != nil {
-		return "root", "root"
+		return id, id
 	}
+
 	group = u.Username
 	if g, err := user.LookupGroupId(u.Gid); err == nil {
 		group = g.Name

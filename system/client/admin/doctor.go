@@ -105,7 +105,8 @@ func missingLeader(reports []masterReport) string {
 	switch {
 	case !answered:
 		return "nothing was checked, because no master gave a report: check the masters' addresses (-m), " +
-			"your certificates (--certs) or token, and that the masters are running"
+			"your certificates (--certs) or token, and that the masters are running; for a local path, see " +
+			"'forebay status'"
 	case leader != "" && leaderFailed:
 		return "the workers, under stores and jobs were not checked, because the leader at " + leader +
 			" gave no report: check that it is running and that this machine can reach it"

@@ -148,6 +148,11 @@ func Command(
 			}
 
 			o.Profile = fuse.Profile(profile)
+			if !slices.Contains([]fuse.Profile{"", fuse.General, fuse.Dataset}, o.Profile) {
+				return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--profile",
+					"want general or dataset; for a profile of the AWS CLI, give -O profile=%s", profile)
+			}
+
 			o.Hard = !soft
 			o.NoPassthrough = passthrough == "off"
 			if err := store.parse(cmd, args); err != nil {
