@@ -12,9 +12,9 @@ import (
 // maxEvictedNamed limits how many evicted files a load names.
 const maxEvictedNamed = 10
 
-// stopIfThrashing returns err, or NoSpace if a load of s has failed for lack of space although it has
-// fetched more than the whole file. The workers then evict the file to make room for its own pages,
-// and each retry would fetch it again.
+// stopIfThrashing returns err, or NoSpace if a load of s has failed for lack of space although it
+// has fetched more than the whole file. The workers then evict the file to make room for its own
+// pages, and each retry would fetch it again.
 func (t *attempt) stopIfThrashing(s *dfs.FileStatus, fetchedBytes int64, err error) error {
 	needed := s.Length * int64(t.replicasToLoad(s))
 	if t.job.Spec.Kind != job.Load || !dfs.IsKind(err, dfs.ResourceExhausted) || fetchedBytes <= needed {

@@ -296,6 +296,7 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if _, name, _ := snapshot.Locate(r.Snapshot); r.Digest != "" {
 		con.Printf("Dataset snapshot: %q, %s\n", name, r.Digest)
 	}
+
 	if r.PrivateSnapshot {
 		con.Printf("Other users may not read it, unless you run 'forebay snapshot chmod' in a mount of %s.\n", r.Store)
 	} else if r.Shared && !r.POSIX && r.Commit == "" {
