@@ -35,6 +35,17 @@ func MaySucceedLater(err error) bool {
 
 func isOutage(err error) bool { return ufs.IsOutage(err) || dfs.IsKind(err, dfs.DeadlineExceeded) }
 
+// mayResend reports whether an unsent file deserves another attempt after err. The write that has
+// failed may still be open, and an unmount may close the client during an attempt.
+func mayResend(err error) bool {
+	switch dfs.KindOf(err) {
+	case dfs.Incomplete, dfs.Canceled, dfs.SessionExpired, dfs.ResourceExhausted:
+		return true
+	default:
+		return MaySucceedLater(err)
+	}
+}
+
 // Resender uploads the unsent files that have a destination, also those of earlier mounts. It never
 // replaces anything but the version that a file was made from.
 type Resender struct {
@@ -158,7 +169,7 @@ func (r *Resender) sendAll(ctx context.Context) (refused bool) {
 			r.Log.Info("uploaded an unsent file", "file", f.Path)
 		case ctx.Err() != nil:
 			return false
-		case MaySucceedLater(err) || dfs.IsKind(err, dfs.Incomplete): // The failed write may still be open.
+		case mayResend(err):
 			refused = refused || !isOutage(err)
 		case r.end(f):
 			r.Staging.DropDestination(f.Unsent)
