@@ -95,7 +95,8 @@ func testVerbTable(t *testing.T) {
 		{line: "fs setfattr -x forebay.copied /b/d/f"}, {line: "fs cp -r /a/d /b", has: "1 unchanged, 0 failed"},
 
 		{line: "fs load /a/d"}, {line: "fs pin /a/d/f"},
-		{line: "fs free /a/d", has: "1 unchanged, 0 failed"}, {line: "fs du /a/d", has: " 3 cached"},
+		{line: "fs free /a/d", has: "1 unchanged, 0 failed", errs: "pinned files stay cached"},
+		{line: "fs du /a/d", has: " 3 cached"},
 		{line: "fs free -f /a/d/*"}, {line: "fs du /a/d", has: " 0 cached"},
 
 		{line: "--user eve fs rm -r /a/d", code: exitPermission, errs: "/a/d"},
