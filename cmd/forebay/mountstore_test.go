@@ -230,7 +230,9 @@ func TestMountStoreForOtherUsers(t *testing.T) {
 		t.Errorf("setting an extended attribute: %v", err)
 	}
 
-	m.ok("umount mnt; " + mount + " --allow-other -O file_mode=600 -O dir_mode=700")
+	const closed = mount + " --allow-other -O file_mode=600 -O dir_mode=700"
+	m.fails("umount mnt; "+closed+fmt.Sprint(" -O owner=", otherUser), "would open its private files")
+	m.ok(closed)
 	m.ok("umask 077; echo secret > mnt/private; chmod 400 mnt/private")
 	m.as(otherUser).fails("cat mnt/private", "Permission denied")
 

@@ -249,6 +249,12 @@ func check(
 	return access, err
 }
 
+// admitsOnlyCaller reports whether options close a bucket's entries to all but the mount's user.
+func admitsOnlyCaller(options map[string]string) bool {
+	modes, err := ufs.ParseModes(options)
+	return err == nil && (modes.File|modes.Dir)&0o077 == 0 && options[ufs.OptionOwner] == ""
+}
+
 // start starts the servers for a new FUSE mount, with the store at the root of their namespace.
 // After an error, the caller must call Close.
 func (s *Store) start(ctx context.Context, access drivers.Access, options map[string]string) error {
@@ -266,7 +272,8 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		loadedWith += access.Commit // An imported dataset snapshot keeps its store mounted.
 	}
 
-	if loadedWith != record.Options && record.Shared && !record.SnapshotsOnly && s.Dir.HasState() {
+	open := record.Shared && !admitsOnlyCaller(options)
+	if loadedWith != record.Options && open && !record.SnapshotsOnly && s.Dir.HasState() {
 		return dfs.Errorf(dfs.Conflict, "mount", s.store.URI, "its cache was filled with other options (%s), and "+
 			"emptying it would open its private files to other users: give those options, or mount once with the "+
 			"new ones but without --allow-other", record.Options)
