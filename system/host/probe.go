@@ -6,7 +6,7 @@ import "slices"
 // FoundationDB or Antithesis. It has no effect on a real host.
 type Probe struct{ name string }
 
-// A Buggify point marks a legal but unusual choice, such as cutting a batch short. The simulator
+// A Buggify point marks a legal but unusual choice, such as failing a fetch. The simulator
 // takes it often, so that small clusters exercise the same paths as large ones. A real host never
 // takes it.
 type Buggify struct{ name string }
@@ -45,13 +45,4 @@ func (s Probe) Reached(h Host) {
 func (p Buggify) Taken(h Host) bool {
 	r, ok := h.(simulated)
 	return ok && r.Take(p.name)
-}
-
-// Bound returns the limit that the caller should use: small if the simulator takes this buggify
-// point, and usual otherwise.
-func (p Buggify) Bound(h Host, usual, small int) int {
-	if p.Taken(h) {
-		return small
-	}
-	return usual
 }

@@ -32,18 +32,37 @@ func testProbesAndBuggify(t *testing.T) {
 
 	real := host.NewReal()
 	state.Reached(real)
-	if path.Taken(real) || path.Bound(real, 100, 1) != 100 {
+	if path.Taken(real) {
 		t.Error("the real host took a buggify point")
 	}
 
 	s := &probingHost{Host: real}
 	state.Reached(s)
-	if len(s.reached) != 1 || path.Taken(s) || path.Bound(s, 100, 1) != 100 {
+	if len(s.reached) != 1 || path.Taken(s) {
 		t.Errorf("%+v", s)
 	}
 
 	s.take = true
-	if !path.Taken(s) || path.Bound(s, 100, 1) != 1 {
+	if !path.Taken(s) {
 		t.Error("the buggify point was not taken")
+	}
+}
+
+// shrinkingHost shrinks one limit.
+type shrinkingHost struct{ host.Host }
+
+func (shrinkingHost) ShrunkLimit(name string) int { return map[string]int{"test.shrunk": 3}[name] }
+
+// TestLimits checks that a limit has its default unless a simulated host shrinks it.
+func TestLimits(t *testing.T) {
+	shrunk := host.NewLimit("test.shrunk", 100, 1)
+	other := host.NewLimit("test.other", 100, 1)
+	if got := host.Limits(); !slices.Contains(got, shrunk) || !slices.Contains(got, other) {
+		t.Errorf("the limits are %v", got)
+	}
+
+	got := []int{shrunk.On(nil), shrunk.On(shrinkingHost{}), other.On(shrinkingHost{})}
+	if want := []int{100, 3, 100}; !slices.Equal(got, want) {
+		t.Errorf("the values are %v, want %v", got, want)
 	}
 }

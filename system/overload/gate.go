@@ -151,7 +151,11 @@ func (g *Gate) Enter(ctx context.Context, r Request) (Slot, error) {
 	now := g.h.Now()
 	g.mu.Lock()
 	g.advanceLocked(now)
-	if g.waiting == 0 && g.heldLocked() < buggifySlots.Bound(g.h, g.limit, 1) {
+	limit := g.limit
+	if buggifySlots.Taken(g.h) {
+		limit = 1
+	}
+	if g.waiting == 0 && g.heldLocked() < limit {
 		defer g.mu.Unlock()
 		return Slot{gate: g, period: g.takeLocked()}, nil
 	}
