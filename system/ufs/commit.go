@@ -20,6 +20,10 @@ type CommitOptions struct {
 	// Contended is set if the writer must learn whether it has won against other writers. After a
 	// lost reply, an object with the same bytes is then no proof of success.
 	Contended bool
+	// AtMostOnce forbids an object store to repeat an unanswered request that creates the object.
+	// Another program may have seen and removed the object, which would then appear twice. The
+	// outcome is unknown instead, unless the object is there.
+	AtMostOnce bool
 }
 
 // Condition restricts what a commit may replace. The zero value allows any file, or none. Absent

@@ -31,6 +31,8 @@ type RenameOptions struct {
 	// Checked reports that the caller has just found no directory at the target, so that an object
 	// store need not look again.
 	Checked bool
+	// AtMostOnce is like CommitOptions.AtMostOnce, for the copy of a file.
+	AtMostOnce bool
 
 	// Only a store that renames by copying uses the other fields, each of which may be nil.
 

@@ -61,13 +61,17 @@ type TreeListing struct {
 	Skip func(key string, err error)
 }
 
-// Limits of a TreeListing.
-const (
-	treeParallelism = 16                  // concurrent fetches, and fetches ahead per level
-	fetchEntries    = 4 * listPageEntries // a fetch ahead stops after this many entries
-	serialPages     = 8                   // flat requests before subdirectories are fetched in parallel
-	maxGroup        = 1024                // subdirectories per fetch
-)
+// treeParallelism limits a TreeListing's concurrent fetches, and its fetches ahead per level.
+const treeParallelism = 16
+
+// maxGroup limits the subdirectories of one fetch.
+var maxGroup = host.NewLimit("ufs.maxGroup", 1024, 1)
+
+// serialPages is the number of flat requests before subdirectories are fetched in parallel.
+var serialPages = host.NewLimit("ufs.serialPages", 8, 1)
+
+// fetchEntries is the number of entries after which a fetch ahead stops.
+var fetchEntries = host.NewLimit("ufs.fetchEntries", 4*listPageEntries, 2)
 
 // Run lists the entries whose keys are greater than after.
 func (t TreeListing) Run(ctx context.Context, after string) error {
@@ -108,11 +112,11 @@ func (l *treeLister) list(prefix, after string) error {
 
 	// Most trees fit into a few flat requests. A directory with an invalid name can be listed in no
 	// other way.
-	for pages := 0; l.flat && (pages < serialPages || !mappable(prefix)); pages++ {
+	for pages := 0; l.flat && (pages < serialPages.On(l.Host) || !mappable(prefix)); pages++ {
 		page, more, err := l.keys(prefix, after, prefix)
 		if len(page) > 0 {
 			after = page[len(page)-1].Name
-			groupSize = min(2*countSubdirectories(prefix, page)+1, maxGroup)
+			groupSize = min(2*countSubdirectories(prefix, page)+1, maxGroup.On(l.Host))
 			err = l.Visit(page)
 		}
 		if err != nil || !more {
@@ -372,8 +376,8 @@ func (q *fetchQueue) visit(keep int) error {
 			}
 			if !f.complete {
 				q.groupSize = max(min(q.groupSize, len(f.dirs)/2), 1)
-			} else if q.l.flat && len(f.entries) < fetchEntries/2 {
-				q.groupSize = min(max(q.groupSize, 2*len(f.dirs)), maxGroup)
+			} else if q.l.flat && len(f.entries) < fetchEntries.On(q.l.Host)/2 {
+				q.groupSize = min(max(q.groupSize, 2*len(f.dirs)), maxGroup.On(q.l.Host))
 			}
 		}
 
@@ -436,7 +440,7 @@ func (l *treeLister) fetch(f *fetch) {
 
 		serial.Visit = func(page []Entry) error {
 			f.entries = append(f.entries, page...)
-			if len(f.entries) >= fetchEntries {
+			if len(f.entries) >= fetchEntries.On(l.Host) {
 				return errFetched
 			}
 			return nil
@@ -446,7 +450,7 @@ func (l *treeLister) fetch(f *fetch) {
 		return
 	}
 
-	for after := first; !f.complete && len(f.entries) < fetchEntries; {
+	for after := first; !f.complete && len(f.entries) < fetchEntries.On(l.Host); {
 		page, more, err := l.keys(first, after, last)
 		if err != nil || (more && len(page) == 0) {
 			return

@@ -26,6 +26,8 @@ type commit struct {
 	isOwn func(ctx context.Context, o Object) (bool, error)
 	// contended is set if isOwn is no proof, because another writer may have sent the same bytes.
 	contended bool
+	// atMostOnce is ufs.CommitOptions.AtMostOnce.
+	atMostOnce bool
 	// checkFirst is set if the server is not known to enforce the condition of send.
 	checkFirst bool
 	// uncertain is set once a request has failed in a way that leaves open whether it took effect.
@@ -70,6 +72,11 @@ func (c *commit) attempt(ctx context.Context, condition ufs.Condition) (string, 
 		if version, err := c.check(ctx, condition); version != "" || err != nil {
 			return version, err
 		}
+	}
+
+	// An unchanged version proves that no earlier request has taken effect, but absence does not.
+	if c.uncertain && c.atMostOnce && condition.Fingerprint == "" {
+		return "", ufs.ErrUnconfirmed(op, c.s.path(c.key))
 	}
 	if err := ctx.Err(); err != nil {
 		return "", dfs.Wrap(err, op, c.s.path(c.key))

@@ -33,11 +33,14 @@ type copyOptions struct {
 	condition ufs.Condition // on the target
 	// resume is set if the target may be the result of an earlier attempt.
 	resume bool
+	// atMostOnce is ufs.RenameOptions.AtMostOnce.
+	atMostOnce bool
 	// small is set if the source is expected to have at most maxRewriteBytes.
 	small bool
 	// replaces is how the object at the target is stored, if there is one.
 	replaces dfs.Storage
-	// started, if not nil, is set before a request that can change the target.
+	// started, if not nil, is set before a request that can change the target. It is required
+	// with atMostOnce.
 	started *bool
 }
 
@@ -98,7 +101,12 @@ func (s *Store) commitCopy(ctx context.Context, c *commit, source Object, to str
 
 	c.uncertain = o.resume && o.condition != ufs.Condition{}
 	c.isOwn = func(ctx context.Context, target Object) (bool, error) { return s.sameContent(ctx, source, target) }
-	return c.attempt(ctx, o.condition)
+	c.atMostOnce = o.atMostOnce
+	version, err := c.attempt(ctx, o.condition)
+	if o.atMostOnce && !o.resume && !c.uncertain && transient(err) {
+		*o.started = false // The server has turned the request away, so the next one is the first.
+	}
+	return version, err
 }
 
 // rewrite reads the object at from and writes it to the key to. If the object is larger than

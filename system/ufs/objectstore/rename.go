@@ -124,6 +124,7 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 
 	how := copyOptions{
 		condition: o.Condition(), resume: o.Resume, small: sizeBytes <= maxRewriteBytes, started: &o.Progress.Started,
+		atMostOnce: o.AtMostOnce,
 	}
 	if o.Replaces != "" && !o.NoReplace { // Editors save a file like this, and must not decrypt it.
 		target, _, err := s.find(ctx, opRename, s.key(to))

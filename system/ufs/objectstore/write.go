@@ -345,6 +345,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	}
 
 	w.commit.contended = o.Contended && o.If != ufs.Condition{}
+	w.commit.atMostOnce = o.AtMostOnce && w.upload == nil // A server completes an upload only once.
 	version, err := w.commit.run(ctx, o.If)
 	if err != nil {
 		return ufs.Entry{}, err

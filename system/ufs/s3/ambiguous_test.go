@@ -71,6 +71,50 @@ func testExclusiveWriteWithLostReply(t *testing.T) {
 	}
 }
 
+// TestCreateIsAppliedAtMostOnce checks a write and a rename that create an object, whose reply is
+// lost, and whose object another program then removes. The object must not appear again. A request
+// that the server has turned away must still be repeated.
+func TestCreateIsAppliedAtMostOnce(t *testing.T) { testenv.Virtual(t, testCreateIsAppliedAtMostOnce) }
+
+func testCreateIsAppliedAtMostOnce(t *testing.T) {
+	for name, create := range map[string]func(ufs.Store) error{
+		"write": func(s ufs.Store) error {
+			w, err := s.Create(t.Context(), "new", ufs.CreateOptions{})
+			if err == nil {
+				_, err = w.Commit(t.Context(), ufs.CommitOptions{If: ufs.Condition{Absent: true}, AtMostOnce: true})
+			}
+			return err
+		},
+		"rename": func(s ufs.Store) error {
+			return s.Rename(t.Context(), "old", "new", ufs.RenameOptions{NoReplace: true, AtMostOnce: true})
+		},
+	} {
+		for _, throttled := range []bool{false, true} {
+			server := s3fake.Start(t)
+			server.Put("old", "content")
+
+			var puts atomic.Int32
+			server.Fail(func(r *http.Request) *s3fake.Failure {
+				switch {
+				case r.Method != http.MethodPut || !strings.HasSuffix(r.URL.Path, "/new") || puts.Add(1) > 1:
+					return nil
+				case throttled:
+					return &s3fake.Failure{Status: http.StatusServiceUnavailable, Code: "SlowDown"}
+				}
+				return &s3fake.Failure{HangUp: true} // A removed object looks like one that never arrived.
+			})
+
+			err := create(ufs.Retry(host.NewReal(), openFake(t, server, "s3://bucket"), ufs.RetryOptions{}))
+			if throttled && err != nil {
+				t.Errorf("throttled %s: %v", name, err)
+			}
+			if !throttled && (!dfs.IsKind(err, dfs.Unknown) || puts.Load() != 1) {
+				t.Errorf("%s: %v after %d requests, want Unknown after one", name, err, puts.Load())
+			}
+		}
+	}
+}
+
 // TestEqualBytesProveNoWin checks that a contended write whose request was lost does not take
 // another writer's object for its own.
 func TestEqualBytesProveNoWin(t *testing.T) { testenv.Virtual(t, testEqualBytesProveNoWin) }

@@ -2,18 +2,14 @@ package s3server
 
 import (
 	"fmt"
-	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"syscall"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/ufs/ufstest/minioserver"
 )
 
 // MinIO is a running MinIO server with a built-in key for server-side encryption.
@@ -32,56 +28,19 @@ func StartMinIO(t testing.TB) *MinIO {
 		testenv.Missing(t, "needs a MinIO server: run 'make test-minio', or set FOREBAY_MINIO to its binary")
 	}
 
-	address, err := freeAddress()
+	server, err := minioserver.Start(binary, t.TempDir(), AccessKey, SecretKey)
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(server.Stop)
 
-	dir := t.TempDir()
-	log, err := os.Create(filepath.Join(dir, "minio.log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = log.Close() }()
-
-	cmd := exec.Command(binary, "server", "--quiet", "--address", address, "--certs-dir", filepath.Join(dir, "certs"),
-		filepath.Join(dir, "data"))
-	cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey,
-		"MINIO_BROWSER=off", "MINIO_UPDATE=off",
-		"MINIO_CI_CD=1", "MINIO_KMS_SECRET_KEY=test-key:Zm9yZWJheS10ZXN0LWtleS0zMi1ieXRlcy1sb25nISE=")
-	cmd.Stdout, cmd.Stderr = log, log
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Process.Kill()
-		_ = cmd.Wait()
-	})
-
-	for deadline := time.Now().Add(time.Minute); !healthy(address); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			text, _ := os.ReadFile(log.Name())
-			t.Fatalf("MinIO is not ready at %s after a minute:\n%s", address, text)
-		}
-	}
-
-	m := &MinIO{server: Server{Address: address}}
-	m.Client, err = minio.New(address,
+	m := &MinIO{server: Server{Address: server.Address}}
+	m.Client, err = minio.New(server.Address,
 		&minio.Options{Creds: credentials.NewStaticV4(AccessKey, SecretKey, "")})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return m
-}
-
-func healthy(address string) bool {
-	response, err := http.Get("http://" + address + "/minio/health/cluster")
-	if err != nil {
-		return false
-	}
-	_ = response.Body.Close()
-	return response.StatusCode == http.StatusOK
 }
 
 // Bucket creates a new bucket with versioning enabled and returns its name.
