@@ -49,7 +49,7 @@ func (m *Master) Report(ctx context.Context, req *proto.ReportRequest) (*proto.R
 		out.Serving = true
 		out.Workers = l.blocks.Workers.List()
 		out.PurgedInodes = l.Evaluator.PurgedInodes()
-		queue, err := m.state.PersistQueue(0, persister.MaxInFlight)
+		queue, err := m.state.PersistQueue(0, persister.MaxInFlight.Default)
 		if err != nil {
 			return nil, rpc.ToStatus(err)
 		}

@@ -269,7 +269,7 @@ func TestUnmountScansWholeQueue(t *testing.T) {
 		r.must(opMount("/mm", "mem://b", false))
 		r.registerWorker("w1", nil)
 
-		for i := range persister.PageSize + 3 {
+		for i := range persister.PageSize.Default + 3 {
 			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
 

@@ -172,10 +172,10 @@ func testStuckFilesDoNotBlockOthers(t *testing.T) {
 	w.register(nil)
 
 	var last *proto.FileStatus
-	for i := range persister.MaxInFlight + 10 {
+	for i := range persister.MaxInFlight.Default + 10 {
 		last = r.must(opCreate(fmt.Sprintf("/m/%d", i), dfs.WriteAsyncThrough)).Status
 		holder := ""
-		if i == persister.MaxInFlight+9 {
+		if i == persister.MaxInFlight.Default+9 {
 			holder = "w1"
 		}
 		r.must(opComplete(last, dfs.WriteAsyncThrough, 4, holder))

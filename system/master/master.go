@@ -102,7 +102,7 @@ func New(cfg Config) (*Master, error) {
 	m := &Master{
 		cfg: cfg, h: cfg.Host, log: cfg.Log, state: state, journal: j, started: cfg.Host.Now(),
 		handles: understore.NewHandles(cfg.Host, cfg.openSealedStore), blockMap: blockmap.New(),
-		workers:     workerregistry.New(cfg.WorkerLostAfter),
+		workers:     workerregistry.New(cfg.Host, cfg.WorkerLostAfter),
 		registering: host.NewSemaphore(cfg.Host, maxRegistrations),
 		gate:        overload.NewGate(cfg.Host),
 		goroutines:  host.NewGroup(cfg.Host, 0),

@@ -437,14 +437,14 @@ func TestPersistCommandsAreBounded(t *testing.T) {
 		r.must(opMount("/m", "mem://a", false))
 		lease := r.registerWorker("w1", nil)
 		const extra = 30
-		for i := range persister.MaxInFlight + extra {
+		for i := range persister.MaxInFlight.Default + extra {
 			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
 		}
 
 		r.sleep(3 * time.Second)
 		sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST)
-		if len(sent) != persister.MaxInFlight {
-			t.Errorf("%d commands are outstanding, want %d", len(sent), persister.MaxInFlight)
+		if len(sent) != persister.MaxInFlight.Default {
+			t.Errorf("%d commands are outstanding, want %d", len(sent), persister.MaxInFlight.Default)
 		}
 
 		for _, c := range sent[:extra] {
@@ -456,7 +456,7 @@ func TestPersistCommandsAreBounded(t *testing.T) {
 			t.Errorf("%d more commands after %d results", len(more), extra)
 		}
 
-		for i := range persister.MaxInFlight + extra {
+		for i := range persister.MaxInFlight.Default + extra {
 			r.must(opRemove(fmt.Sprintf("/m/%d", i), false))
 		}
 
@@ -464,6 +464,32 @@ func TestPersistCommandsAreBounded(t *testing.T) {
 		p := r.m.leader.Load().persister
 		if p.Len() != 0 {
 			t.Errorf("the persister still tracks %d removed files", p.Len())
+		}
+	})
+}
+
+// TestOverwrittenUploadsDoNotBlockOthers checks that the upload of a version that has since been
+// overwritten stops counting toward the limit when its result arrives.
+func TestOverwrittenUploadsDoNotBlockOthers(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.registerWorker("w1", nil)
+		for i := range persister.MaxInFlight.Default + 1 {
+			r.writeAsync(fmt.Sprintf("/m/%d", i), "w1", 4)
+		}
+
+		r.sleep(3 * time.Second)
+		for _, c := range r.commands("w1", lease, proto.WorkerCommand_PERSIST) {
+			results := r.runPersist(c, "data")
+			over := opCreate("/m/"+c.UfsPath, dfs.WriteAsyncThrough)
+			over.GetCreateFile().Overwrite = true
+			r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 5, "w1"))
+			r.heartbeat(&proto.HeartbeatRequest{Worker: "w1", Lease: lease, Persisted: results})
+		}
+
+		r.sleep(3 * time.Second)
+		if sent := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(sent) != persister.MaxInFlight.Default {
+			t.Errorf("%d commands were sent after all uploads had ended", len(sent))
 		}
 	})
 }

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -16,10 +17,11 @@ import (
 const (
 	accessesPerSecond = 8192
 	maxAccesses       = 4 * accessesPerSecond // pending reports; workers resend those that do not fit
-	// accessStep is the number of files that one call to the evaluator looks up. Each call blocks
-	// mutations for a few milliseconds.
-	accessStep = 64
 )
+
+// accessStep is the number of files that one call to the evaluator looks up. Each call blocks
+// mutations for a few milliseconds.
+var accessStep = host.NewLimit("accesstime.accessStep", 64, 1)
 
 // Recorder buffers access reports and logs them. A failover loses the last few seconds of reports.
 type Recorder struct {
@@ -76,7 +78,7 @@ func (a *Recorder) Flush() {
 	}
 
 	for len(now)+len(lost) > 0 {
-		n := min(len(now), accessStep)
+		n := min(len(now), accessStep.On(a.Host))
 		if _, err := a.Evaluator.NoteAccess(a.Ctx, now[:n], lost); err != nil {
 			return // The epoch has ended, or the inode store is failing.
 		}

@@ -2,6 +2,7 @@ package blockmanager
 
 import (
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -81,12 +82,12 @@ func (m *Manager) SendSnapshotPins(files []dfs.FileVersion) {
 }
 
 // unpinStep is the number of files that ReleaseSnapshotPins handles in one journal entry.
-const unpinStep = 512
+var unpinStep = host.NewLimit("blockmanager.unpinStep", 512, 1)
 
 // ReleaseSnapshotPins unpins the files that dataset snapshots have ceased to pin. The leader calls
 // it periodically.
 func (m *Manager) ReleaseSnapshotPins() {
-	err := m.Evaluator.PurgeSnapshotPins(m.Ctx, unpinStep, func(files []dfs.FileVersion) error {
+	err := m.Evaluator.PurgeSnapshotPins(m.Ctx, unpinStep.On(m.Host), func(files []dfs.FileVersion) error {
 		for _, f := range files {
 			if !m.MustKeep(f, 0) {
 				m.Workers.Broadcast(proto.WorkerCommand_UNPIN, f)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // maxProblems limits the number of files that LostFiles names.
@@ -46,13 +47,12 @@ func (m *Manager) Problems() []string {
 	return out
 }
 
-const (
-	// lostFilesPage is the number of files that LostFiles examines each time it takes the state
-	// machine's lock.
-	lostFilesPage = 1000
-	// lostFilesTime limits how long LostFiles searches.
-	lostFilesTime = 5 * time.Second
-)
+// lostFilesTime limits how long LostFiles searches.
+const lostFilesTime = 5 * time.Second
+
+// lostFilesPage is the number of files that LostFiles examines each time it takes the state
+// machine's lock.
+var lostFilesPage = host.NewLimit("blockmanager.lostFilesPage", 1000, 1)
 
 // LostFiles describes the unpersisted files that have blocks on no live worker.
 func (m *Manager) LostFiles(ctx context.Context) (problems []string) {
@@ -65,7 +65,7 @@ func (m *Manager) LostFiles(ctx context.Context) (problems []string) {
 			break
 		}
 
-		files, next, err := m.State.Unpersisted(from, lostFilesPage)
+		files, next, err := m.State.Unpersisted(from, lostFilesPage.On(m.Host))
 		if err != nil {
 			return append(problems, "cannot search for lost files: "+err.Error())
 		}

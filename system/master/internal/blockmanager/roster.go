@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/workerregistry"
 	"github.com/forebay/forebay/system/proto"
@@ -16,11 +17,12 @@ import (
 const (
 	// rosterLifetime is how long a lost worker stays in the roster.
 	rosterLifetime = 24 * time.Hour
-	// rosterBatch bounds the updates in one journal entry.
-	rosterBatch = 1000
 	// rosterRecheck is how often the roster is compared with a registry that has not changed.
 	rosterRecheck = time.Minute
 )
+
+// rosterBatch bounds the updates in one journal entry.
+var rosterBatch = host.NewLimit("blockmanager.rosterBatch", 1000, 1)
 
 // expectRoster keeps the previous leader's workers in the placement until SafeStart has passed.
 // Otherwise a client that starts meanwhile would hash blocks to the first workers that register,
@@ -55,7 +57,8 @@ func (m *Manager) MaintainRoster() func() {
 		case len(updates) == 0:
 			version, checked = current, now
 		default:
-			_ = m.Evaluator.UpdateRoster(m.Ctx, updates[:min(len(updates), rosterBatch)]) // The next run tries again.
+			batch := updates[:min(len(updates), rosterBatch.On(m.Host))]
+			_ = m.Evaluator.UpdateRoster(m.Ctx, batch) // The next run tries again.
 		}
 	}
 }

@@ -158,7 +158,7 @@ func (t *Table) NotifyLocks(session dfs.SessionID, locks dfs.InodeID) {
 	}
 
 	w := all[len(all)-1]
-	if w.closed || len(w.out.Locks) >= maxBacklog || slices.Contains(w.out.Locks, uint64(locks)) {
+	if w.closed || len(w.out.Locks) >= maxBacklog.On(t.h) || slices.Contains(w.out.Locks, uint64(locks)) {
 		return
 	}
 
@@ -170,7 +170,7 @@ func (t *Table) NotifyLocks(session dfs.SessionID, locks dfs.InodeID) {
 // hasSpaceLocked makes the response invalidate the client's whole cache instead.
 func (w *Stream) hasSpaceLocked() bool {
 	w.numberLocked()
-	if len(w.out.Paths)+len(w.out.Trees)+len(w.out.Recalled)+len(w.out.RecalledAbsence) < maxBacklog {
+	if len(w.out.Paths)+len(w.out.Trees)+len(w.out.Recalled)+len(w.out.RecalledAbsence) < maxBacklog.On(w.t.h) {
 		return true
 	}
 	w.flushLocked()

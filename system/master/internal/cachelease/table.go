@@ -35,14 +35,21 @@ import (
 
 // Limits on the table. A lease takes about 40 bytes, and a directory about 250.
 const (
-	maxPerStream = 250_000
-	// After a stream has been refused this many leases for lack of space, the client's whole cache
-	// is invalidated to make space.
-	maxRefused     = 4 * maxPerStream
-	maxLeases      = 8_000_000 // for all streams together
-	maxDirectories = 1_000_000
-	maxBacklog     = 1024 // unsent invalidations; beyond this, the client's whole cache is invalidated
+	// After a stream has been refused refusalFactor times maxPerStream leases for lack of space,
+	// the client's whole cache is invalidated to make space.
+	refusalFactor = 4
+	maxLeases     = 8_000_000 // for all streams together
 )
+
+// maxDirectories limits the directories with leases.
+var maxDirectories = host.NewLimit("cachelease.maxDirectories", 1_000_000, 2)
+
+// maxBacklog limits a stream's unsent invalidations. Beyond it, the client's whole cache is
+// invalidated.
+var maxBacklog = host.NewLimit("cachelease.maxBacklog", 1024, 1)
+
+// maxPerStream limits the leases of one stream.
+var maxPerStream = host.NewLimit("cachelease.maxPerStream", 250_000, 2)
 
 // Table holds the cache leases of one leadership epoch. Its lock may be acquired while the state
 // machine's lock is held, and nothing blocks while holding the table's lock.
@@ -219,10 +226,10 @@ func (t *Table) holderLocked(r Request) *holder {
 
 	// When the table is full, refuse new leases for a while before invalidating the client's whole
 	// cache. Otherwise a working set just above the limit would be flushed constantly.
-	if len(w.held) >= maxPerStream || !w.mayAddLocked(int(t.leases.Load()), maxLeases) ||
-		(d == nil && !w.mayAddLocked(len(t.directories), maxDirectories)) {
+	if len(w.held) >= maxPerStream.On(t.h) || !w.mayAddLocked(int(t.leases.Load()), maxLeases) ||
+		(d == nil && !w.mayAddLocked(len(t.directories), maxDirectories.On(t.h))) {
 		w.refused++
-		if w.refused >= maxRefused {
+		if w.refused >= refusalFactor*maxPerStream.On(t.h) {
 			w.flushLocked()
 		}
 		return nil

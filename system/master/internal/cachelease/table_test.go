@@ -226,15 +226,15 @@ func TestBounds(t *testing.T) {
 		"leases": func(table *Table, w *Stream) {
 			for i := 0; table.grantDirectory(w, i); i++ {
 			}
-			for range maxRefused {
-				table.grantDirectory(w, maxPerStream)
+			for range refusalFactor * maxPerStream.Default {
+				table.grantDirectory(w, maxPerStream.Default)
 			}
 		},
 		"backlog": func(table *Table, w *Stream) {
-			for i := range maxBacklog + 1 {
+			for i := range maxBacklog.Default + 1 {
 				table.grantDirectory(w, i)
 			}
-			for i := range maxBacklog + 1 {
+			for i := range maxBacklog.Default + 1 {
 				table.Invalidate([]Change{{Dentry: at(fmt.Sprint(i)), Kind: DirectoryStatus}})
 			}
 		},
@@ -279,12 +279,12 @@ func TestNotifyLocks(t *testing.T) {
 			t.Error(err)
 		}
 
-		for i := range dfs.InodeID(2 * maxBacklog) {
+		for i := range dfs.InodeID(2 * maxBacklog.Default) {
 			table.NotifyLocks(1, i)
 			table.NotifyLocks(1, i)
 		}
 
-		if r, err := w.next(); err != nil || len(r.Locks) != maxBacklog || r.Number != 0 || r.Locks[5] != 5 {
+		if r, err := w.next(); err != nil || len(r.Locks) != maxBacklog.Default || r.Number != 0 || r.Locks[5] != 5 {
 			t.Errorf("%d notifications in response %d: %v", len(r.GetLocks()), r.GetNumber(), err)
 		}
 		if r, err := old.next(); err == nil {
@@ -304,10 +304,11 @@ func TestNotifyLocks(t *testing.T) {
 func TestFullStream(t *testing.T) {
 	onVirtualTime(t, 1, func(_ *hosttest.Virtual, table *Table) {
 		w := table.Open(1, "")
-		for i := range maxPerStream + 1000 {
+		for i := range maxPerStream.Default + 1000 {
 			table.grantDirectory(w, i)
 		}
-		if held, _ := table.Len(); held > maxPerStream || !table.grantDirectory(w, 0) || table.grantFile(w, "f") {
+		held, _ := table.Len()
+		if held > maxPerStream.Default || !table.grantDirectory(w, 0) || table.grantFile(w, "f") {
 			t.Errorf("with %d leases: want an old one renewed and a new one refused", held)
 		}
 	})

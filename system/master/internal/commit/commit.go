@@ -76,6 +76,8 @@ type Write struct {
 	// Contended is set if the writer must learn whether it has won against other writers. An object
 	// with the same content then proves nothing: two of them may have raised one counter.
 	Contended bool
+	// AtMostOnce is ufs.CommitOptions.AtMostOnce.
+	AtMostOnce bool
 	// Yield, if not nil, is called while the store is slow. If it returns true, Run gives up.
 	Yield func() bool
 }
@@ -193,6 +195,7 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 		q.IfAbsent = condition.Absent
 		q.IfFingerprint = condition.Fingerprint
 		q.IfLength = condition.Size
+		q.AtMostOnce = k.w.AtMostOnce
 		if err := k.usePermit(ctx, q); err != nil {
 			return ufs.Entry{}, err
 		}

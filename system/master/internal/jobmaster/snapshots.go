@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
@@ -200,7 +201,7 @@ func (v *Validator) chooseRepository(spec *proto.JobSpec, dir *dfs.FileStatus, o
 }
 
 // storedPage is the number of descriptors that one call of StoredSnapshots reads.
-const storedPage = 50
+var storedPage = host.NewLimit("jobmaster.storedPage", 50, 1)
 
 // StoredSnapshots implements the ListStoredSnapshots RPC.
 func (v *Validator) StoredSnapshots(
@@ -226,7 +227,7 @@ func (v *Validator) StoredSnapshots(
 		}
 
 		page.Snapshots = append(page.Snapshots, s)
-		if len(page.Snapshots) == storedPage {
+		if len(page.Snapshots) == storedPage.On(v.Host) {
 			page.Next = s.Snapshot.Name
 			break
 		}

@@ -6,12 +6,13 @@ import (
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 )
 
 // walkPage is the number of entries that a walk reads at a time.
-const walkPage = 512
+var walkPage = host.NewLimit("leadership.walkPage", 512, 1)
 
 // ErrSkip makes a walk omit the descendants of the entry whose visit returns it.
 var ErrSkip = errors.New("skip the descendants")
@@ -105,13 +106,13 @@ func (e *Epoch) walkFrom(
 	for more := true; more; page = page[:0] {
 		err := store.List(n.ID, after, func(child *inodestore.Inode) bool {
 			page = append(page, child)
-			return len(page) < walkPage
+			return len(page) < walkPage.On(e.Host)
 		})
 		if err != nil {
 			return err
 		}
 
-		more = len(page) == walkPage
+		more = len(page) >= walkPage.On(e.Host)
 		for _, child := range page {
 			after = child.Name
 			if err := e.walkFrom(ctx, p.Join(child.Name), child, w, visit); err != nil {

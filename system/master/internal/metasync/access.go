@@ -119,7 +119,7 @@ func (s *Syncer) checkFiles(ctx context.Context, dir dfs.Path, n *inodestore.Ino
 	}
 	defer lock.Unlock()
 
-	for batch := range slices.Chunk(refused, batchEntries) {
+	for batch := range slices.Chunk(refused, batchEntries.On(s.h)) {
 		if err := s.e.RenewVersions(ctx, lock, dir, batch); err != nil && !isAbsent(err) {
 			return err
 		}

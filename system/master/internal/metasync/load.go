@@ -219,7 +219,7 @@ func (s *Syncer) loadInventory(
 		}
 
 		rows++
-		if rows%largeChunk != 0 {
+		if rows%largeChunk.On(s.h) != 0 {
 			continue
 		}
 

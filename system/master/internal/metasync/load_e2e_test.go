@@ -10,7 +10,6 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -24,7 +23,7 @@ func testLoadModel(t *testing.T) {
 	names := []string{"a", "a!", "a.d", "a0", "b"}
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 7))
-		h := &buggyHost{Host: host.NewReal(), rng: rand.New(rand.NewPCG(seed, 8))}
+		h := newShrinkingHost(rand.New(rand.NewPCG(seed, 8)))
 		r := newFixture(t, h, func(s ufs.Store) ufs.Store {
 			return ufs.Faults(h, s, ufs.FaultOptions{Seed: seed, ErrorRate: 0.01 * float64(seed%2)})
 		})

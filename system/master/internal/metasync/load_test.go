@@ -6,8 +6,6 @@ import (
 	"iter"
 	"math/rand/v2"
 	"slices"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -21,21 +19,22 @@ import (
 	"github.com/forebay/forebay/system/ufs/synthetic"
 )
 
-// buggyHost takes the buggify points of listings at random, so that small trees get chunks and
-// sorted tables.
-type buggyHost struct {
+// shrinkingHost shrinks limits, so that small trees get chunks and sorted tables.
+type shrinkingHost struct {
 	host.Host
-	mu  sync.Mutex
-	rng *rand.Rand
+	limits map[string]int
 }
 
-func (h *buggyHost) Reached(string) {}
-
-func (h *buggyHost) Take(point string) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return (strings.Contains(point, "sorted table") || strings.Contains(point, "listing")) && h.rng.IntN(3) > 0
+func newShrinkingHost(rng *rand.Rand) *shrinkingHost {
+	h := &shrinkingHost{Host: host.NewReal(), limits: map[string]int{}}
+	for _, l := range []*host.Limit{largeChunk, minStaged, batchEntries} {
+		h.limits[l.Name] = l.Min * rng.IntN(3)
+	}
+	h.limits["namespace.maxTableBytes"] = rng.IntN(2)
+	return h
 }
+
+func (h *shrinkingHost) ShrunkLimit(name string) int { return h.limits[name] }
 
 // load loads the tree at /m, and returns the number of files. With short, each step ends as soon as
 // it can.
@@ -164,7 +163,7 @@ func testManyUnmappableNames(t *testing.T) {
 	r := newFixture(t, host.NewReal(), func(s ufs.Store) ufs.Store { return oddKeys{s} })
 	defer r.close(nil)
 
-	for i := range minStaged {
+	for i := range minStaged.Default {
 		r.put(fmt.Sprintf("d%d/f%d", i%50, i), "x")
 	}
 

@@ -15,20 +15,20 @@ import (
 )
 
 const (
-	// minStaged is the number of inodes in new directories from which a chunk is imported as a
-	// sorted table. Smaller tables would litter the inode store.
-	minStaged = 4096
 	// minStagedDirectories new directories are imported too. One by one, each waits for a journal
 	// entry, and readers that give up on the listing meanwhile send their own lookups.
 	minStagedDirectories = 64
-	// maxSyncedDirectories limits the sync times that one listing records, so that an import does
-	// not displace all others.
-	maxSyncedDirectories = 10_000
 	// maxPause limits the pause between two batches, which is otherwise half of a batch's duration.
 	maxPause = 10 * time.Millisecond
 )
 
-var buggifyAlwaysStage = host.NewBuggify("small directories are imported as sorted tables")
+// maxSyncedDirectories limits the sync times that one listing records, so that an import does
+// not displace all others.
+var maxSyncedDirectories = host.NewLimit("metasync.maxSyncedDirectories", 10_000, 1)
+
+// minStaged is the number of inodes in new directories from which a chunk is imported as a
+// sorted table. Smaller tables would litter the inode store.
+var minStaged = host.NewLimit("metasync.minStaged", 4096, 1)
 
 // merge merges one chunk into the namespace. New directories are staged as a whole. In the others,
 // it joins the sorted listing with the sorted children, and logs only the differences.
@@ -65,7 +65,7 @@ func (m *merge) run(chunk *namespace.Listing) error {
 		}
 	}
 
-	large := len(m.trees) > 0 && m.inodes >= buggifyAlwaysStage.Bound(m.s.h, minStaged, 1)
+	large := len(m.trees) > 0 && m.inodes >= minStaged.On(m.s.h)
 	if (large || m.directories >= minStagedDirectories) && m.s.e.MayStage() {
 		defer m.s.e.Discard(m.trees)
 		if err := m.s.e.Stage(m.ctx, m.trees, m.inodes, mount); err != nil {
@@ -166,7 +166,7 @@ func (m *merge) count(p dfs.Path, l *namespace.Listing) {
 	if l.Unmappable != nil {
 		m.done.addUnmappable(p, l.Unmappable.Message())
 	}
-	if l.After == "" && l.Complete && !l.Partial && !m.onlyUnknown && m.synced < maxSyncedDirectories {
+	if l.After == "" && l.Complete && !l.Partial && !m.onlyUnknown && m.synced < maxSyncedDirectories.On(m.s.h) {
 		m.synced++
 		m.s.MarkSynced(Target{p, Children}, m.began)
 	}
@@ -260,14 +260,14 @@ func (j *join) children(yield func(*inodestore.Inode, error) bool) {
 			if more {
 				page, after = append(page, n), n.Name
 			}
-			return more && len(page) < batchEntries
+			return more && len(page) < batchEntries.On(j.s.h)
 		})
 		if err != nil {
 			yield(nil, err)
 			return
 		}
 
-		more = more && len(page) == batchEntries
+		more = more && len(page) == batchEntries.On(j.s.h)
 		for _, n := range page {
 			if !yield(n, nil) {
 				return
@@ -317,7 +317,7 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 	// journal entry.
 	large := d.Staged != nil && j.listing.Subdirs[d.Name].Unmappable != nil
 	j.batch = append(j.batch, d)
-	if len(j.batch) < batchEntries && !large {
+	if len(j.batch) < batchEntries.On(j.s.h) && !large {
 		return nil
 	}
 

@@ -31,10 +31,12 @@ import (
 
 // Limits of a Syncer.
 const (
-	batchEntries     = 250 // children per journal entry
-	maxConcurrent    = 64  // concurrent syncs per mount
-	maxLargeListings = 2   // listings with chunks of about 100 MB, per mount; twice this in all
+	maxConcurrent    = 64 // concurrent syncs per mount
+	maxLargeListings = 2  // listings with chunks of about 100 MB, per mount; twice this in all
 )
+
+// batchEntries is the number of children in one journal entry.
+var batchEntries = host.NewLimit("metasync.batchEntries", 250, 1)
 
 // Syncer synchronizes metadata during one leader term. It maintains these invariants:
 //

@@ -434,7 +434,7 @@ func testLargeDirectories(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 
-	const files = 2*batchEntries + 7
+	files := 2*batchEntries.Default + 7
 	for i := range files {
 		r.put(fmt.Sprintf("d/%05d", i), "x")
 	}
@@ -541,12 +541,13 @@ func testSyncTimesAreBounded(t *testing.T) {
 	r := newFixture(t, host.NewReal(), nil)
 	defer r.close(nil)
 
-	for i := range maxSyncTimes {
+	for i := range maxSyncTimes.Default {
 		r.s.MarkSynced(Target{Path: dfs.Path(fmt.Sprint("/m/", i))}, r.h.Now())
 	}
 
 	r.must(r.s.Path(ctx, "/m/x"))
-	if n := r.s.entries.Len(); n > maxSyncTimes || !r.due("/m/0", false, time.Hour) || r.due("/m/x", false, time.Hour) {
+	if n := r.s.entries.Len(); n > maxSyncTimes.Default ||
+		!r.due("/m/0", false, time.Hour) || r.due("/m/x", false, time.Hour) {
 		t.Errorf("%d remembered, or the wrong ones", n)
 	}
 	if r.s.inFlight.Len() != 0 {

@@ -38,7 +38,7 @@ func (s *Syncer) removeDescendants(
 			gone = append(gone, namespace.SyncEntry{Entry: ufs.Entry{Name: child.Name}, Gone: true})
 		}
 
-		more = len(page) == batchEntries
+		more = len(page) == batchEntries.On(s.h)
 		if len(gone) == 0 {
 			return nil
 		}
@@ -55,7 +55,7 @@ func (s *Syncer) page(dir dfs.InodeID, after string) (page []*inodestore.Inode, 
 	err = s.m.View(func(r inodestore.Reader) error {
 		return r.List(dir, after, func(child *inodestore.Inode) bool {
 			page = append(page, child)
-			return len(page) < batchEntries
+			return len(page) < batchEntries.On(s.h)
 		})
 	})
 	return page, err

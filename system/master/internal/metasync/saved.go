@@ -12,12 +12,11 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 )
 
-const (
-	// maxUnsaved limits the directories whose times wait for SaveTimes. Further ones are not saved.
-	maxUnsaved = 16_384
-	// savedAtOnce is small, so that mutations can interleave.
-	savedAtOnce = 64
-)
+// maxUnsaved limits the directories whose times wait for SaveTimes. Further ones are not saved.
+var maxUnsaved = host.NewLimit("metasync.maxUnsaved", 16_384, 1)
+
+// savedAtOnce is small, so that mutations can interleave.
+var savedAtOnce = host.NewLimit("metasync.savedAtOnce", 64, 1)
 
 var (
 	probeRecalled         = host.NewProbe("a leader uses a sync time from the journal")
@@ -33,7 +32,7 @@ func (t *Times) keepsTimes(mount *mounttable.Mount) bool {
 
 // SaveTimes logs the times of the directories that have been listed since its last call.
 func (s *Syncer) SaveTimes(ctx context.Context) {
-	for dirs := range slices.Chunk(s.takeUnsaved(), savedAtOnce) {
+	for dirs := range slices.Chunk(s.takeUnsaved(), savedAtOnce.On(s.h)) {
 		var times []namespace.SyncTime
 		for _, p := range dirs {
 			dir, mount := s.loadedDirectory(p) // This comes first, because a move is marked before it is made.

@@ -160,7 +160,7 @@ func testCanceledAtEachCall(t *testing.T) {
 // store, its unpersisted files and their ancestors are kept, and every other file is reported as
 // removed exactly once.
 func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
-	const files = batchEntries + 5
+	files := batchEntries.Default + 5
 	for _, ours := range [][]string{{}, {"00000"}, {"00999x"}, {"01000x"}, {"00500x", "sub/deep", "zz"}} {
 		testenv.RunVirtual(t, fmt.Sprint(ours), func(t *testing.T) {
 			r := newFixture(t, host.NewReal(), nil)
@@ -210,7 +210,7 @@ func TestMissingDirectoryKeepsUnpersisted(t *testing.T) {
 func TestPageBoundaries(t *testing.T) { testenv.Virtual(t, testPageBoundaries) }
 
 func testPageBoundaries(t *testing.T) {
-	sizes := []int{batchEntries - 1, batchEntries, batchEntries + 1}
+	sizes := []int{batchEntries.Default - 1, batchEntries.Default, batchEntries.Default + 1}
 	for _, known := range sizes {
 		r := newFixture(t, host.NewReal(), nil)
 		for i := range known {

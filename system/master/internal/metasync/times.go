@@ -62,11 +62,12 @@ func (v Validity) Due() bool { return v.Left == 0 }
 // Expiring reports whether the metadata is due or will be soon.
 func (v Validity) Expiring() bool { return v.UntilRefresh == 0 }
 
-// Limits of Times. A forgotten time costs one extra sync.
-const (
-	maxSyncTimes = 400_000 // of entries, and separately of listings
-	maxMoves     = 65_536  // at this number, all times are forgotten
-)
+// maxMoves is the number of remembered moves at which all times are forgotten.
+var maxMoves = host.NewLimit("metasync.maxMoves", 65_536, 1)
+
+// maxSyncTimes limits the times of entries, and separately those of listings. A forgotten time
+// costs one extra sync.
+var maxSyncTimes = host.NewLimit("metasync.maxSyncTimes", 400_000, 2)
 
 // Times records when parts of the namespace last matched their under stores. A new leader has only
 // the times of directory listings, which it reads on demand (saved.go). It is safe for concurrent
@@ -96,8 +97,8 @@ func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
 	return &Times{
 		h: h, mounts: mounts, created: h.Now(),
 		moves: map[dfs.Path]time.Time{}, unsaved: map[dfs.Path]bool{},
-		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes},
-		listings: flow.RecentMap[Target, listingTime]{Limit: maxSyncTimes},
+		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes.On(h)},
+		listings: flow.RecentMap[Target, listingTime]{Limit: maxSyncTimes.On(h)},
 	}
 }
 
@@ -234,7 +235,7 @@ func (t *Times) MarkSynced(target Target, began time.Time) {
 func (t *Times) putListingLocked(target Target, l listingTime) {
 	t.listings.Put(target, l)
 	mount, _ := t.mounts().Resolve(target.Path)
-	if target.Scope == Children && t.keepsTimes(mount) && len(t.unsaved) < maxUnsaved {
+	if target.Scope == Children && t.keepsTimes(mount) && len(t.unsaved) < maxUnsaved.On(t.h) {
 		t.unsaved[target.Path] = true
 	}
 }
@@ -269,7 +270,7 @@ func (t *Times) MarkMoved(p dfs.Path) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if len(t.moves) >= maxMoves {
+	if len(t.moves) >= maxMoves.On(t.h) {
 		t.resetLocked(now)
 	}
 	t.moves[p] = now

@@ -12,14 +12,13 @@ import (
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// Sizes of a chunk, in entries.
-const (
-	// smallChunk is the size of a chunk that is listed under a path lock or covers one directory.
-	smallChunk = 10_000
-	// largeChunk makes a sorted table of about 2.5 MB. Such a chunk continues to the end of a
-	// directory, but grows by at most 25% to reach it.
-	largeChunk = 128 << 10
-)
+// smallChunk is the number of entries in a chunk that is listed under a path lock or covers one
+// directory.
+const smallChunk = 10_000
+
+// largeChunk makes a sorted table of about 2.5 MB. Such a chunk continues to the end of a
+// directory, but grows by at most 25% to reach it.
+var largeChunk = host.NewLimit("metasync.largeChunk", 128<<10, 3)
 
 // A listing that is outdated lockAfter times in a row takes a path lock, and gives up after
 // maxOutdated times.
@@ -28,10 +27,7 @@ const (
 	maxOutdated = 10
 )
 
-var (
-	probeOutdated     = host.NewProbe("a listing is outdated by a concurrent change")
-	buggifySmallChunk = host.NewBuggify("a listing is merged three entries at a time")
-)
+var probeOutdated = host.NewProbe("a listing is outdated by a concurrent change")
 
 // errPaused ends a listing that has reached its limit of time or entries.
 var errPaused = errors.New("the listing is paused")
@@ -123,7 +119,7 @@ func (t *treeSync) attempt(ctx context.Context, lock bool) (err error) {
 	a.ctx = ctx
 	a.began = t.s.h.Now()
 	a.merging = host.NewGroup(t.s.h, 1)
-	a.chunkEntries = buggifySmallChunk.Bound(t.s.h, largeChunk, 3)
+	a.chunkEntries = largeChunk.On(t.s.h)
 	defer func() {
 		if a.large {
 			t.s.largeListings.Release(t.mountID, 1)

@@ -126,8 +126,16 @@ func (t *txn) install(r *Request, c Completion, n *inodestore.Inode) error {
 			n.ID = dfs.InodeID(t.newID())
 		}
 
+		state := dfs.NotPersisted
+		if n.Persist == dfs.Persisted { // The write has created its parents in the under store.
+			state = dfs.Persisted
+		}
+
 		op := c.open.atomic
-		parent, err := t.parents(r, c.target, dfs.Path(op.Path), op, dfs.NotPersisted, "complete")
+		parent, err := t.parents(r, c.target, dfs.Path(op.Path), op, state, "complete")
+		if err == nil && state == dfs.Persisted && c.target.missing > 1 {
+			err = t.persistUp(t.latest(c.target.deepest))
+		}
 		if err != nil {
 			return err
 		}

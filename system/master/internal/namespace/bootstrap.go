@@ -79,7 +79,7 @@ func (t *txn) skipUsedNumbers() {
 	}
 
 	e.nextID = first
-	e.reserved = first + idReservation
+	e.reserved = first + uint64(idReservation.On(e.h))
 	e.baseVersion = first
 	t.putRecord(inodestore.TableMeta, metaNextID, idKey(e.reserved))
 }

@@ -73,15 +73,15 @@ func testFullBatchBlocksCallers(t *testing.T) {
 		if dfs.IsKind(err, dfs.DeadlineExceeded) || errors.Is(err, context.DeadlineExceeded) {
 			break
 		}
-		if err != nil || made > maxBatchEffects {
+		if err != nil || made > maxBatchEffects.Default {
 			t.Fatalf("%d made, %v", made, err)
 		}
 		last = out
 	}
 
 	e.mu.Lock()
-	if len(e.open.effects) < maxBatchEffects || len(e.open.effects) > maxBatchEffects+8 {
-		t.Errorf("the open batch has %d effects, but its limit is %d", len(e.open.effects), maxBatchEffects)
+	if len(e.open.effects) < maxBatchEffects.Default || len(e.open.effects) > maxBatchEffects.Default+8 {
+		t.Errorf("the open batch has %d effects, but its limit is %d", len(e.open.effects), maxBatchEffects.Default)
 	}
 	e.mu.Unlock()
 

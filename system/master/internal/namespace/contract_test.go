@@ -214,7 +214,7 @@ func testListPages(t *testing.T) {
 		return names, next
 	}
 
-	for _, limit := range []int{0, -1, 1, 7, 119, 120, 121, MaxListEntries + 1} {
+	for _, limit := range []int{0, -1, 1, 7, 119, 120, 121, MaxListEntries.Default + 1} {
 		var all []string
 		for after, pages := "", 0; ; pages++ {
 			names, next := page(after, limit)

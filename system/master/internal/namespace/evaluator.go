@@ -21,7 +21,6 @@ import (
 
 // Limits of the group commit.
 const (
-	maxBatchEffects = 16384 // a batch is full at this many effects
 	// maxBatchBytes is the size at which a batch is full. It leaves space for one more step.
 	maxBatchBytes = 5 << 19
 	// stepBytes is the size at which work of unlimited size ends one transaction and starts the
@@ -33,9 +32,14 @@ const (
 	// maxEntryBytes, so that a large transaction need not wait for an empty batch.
 	maxTransactionBytes = 15 << 18
 	maxInFlight         = 3 // entries proposed but not yet applied
-	idReservation       = 100_000
 	initialEntryBuffer  = 64 << 10
 )
+
+// idReservation is the number of inode IDs that one journal entry reserves.
+var idReservation = host.NewLimit("namespace.idReservation", 100_000, 1)
+
+// maxBatchEffects is the number of effects at which a batch is full.
+var maxBatchEffects = host.NewLimit("namespace.maxBatchEffects", 16384, 1)
 
 // Evaluator checks and proposes mutations for one leadership epoch. It evaluates one request at a
 // time in memory and collects the effects in the open batch, which grows while earlier batches are
@@ -184,8 +188,6 @@ func (e *Evaluator) newBatch() *batch {
 		due: e.h.NewEvent(), done: e.h.NewEvent(),
 	}
 }
-
-var buggifySmallBatch = host.NewBuggify("a journal entry is closed early")
 
 // Client describes the authenticated sender of a batch of requests.
 type Client struct {
@@ -419,7 +421,7 @@ func (e *Evaluator) obstacle(r Request, paths []dfs.Path) host.Event {
 	if e.failed != nil {
 		return nil
 	}
-	if len(e.open.effects) >= maxBatchEffects || (len(e.open.effects) > 0 && buggifySmallBatch.Taken(e.h)) ||
+	if len(e.open.effects) >= maxBatchEffects.On(e.h) ||
 		e.open.bytes >= maxBatchBytes || (e.open.bytes > 0 && e.open.bytes+r.bytes > maxEntryBytes) {
 		return e.open.done
 	}
@@ -500,7 +502,7 @@ func (t *txn) newID() uint64 { return t.newIDs(1) }
 func (t *txn) newIDs(count uint64) uint64 {
 	e := t.e
 	if e.nextID+count > e.reserved {
-		e.reserved = e.nextID + max(count, idReservation)
+		e.reserved = e.nextID + max(count, uint64(idReservation.On(e.h)))
 		t.putRecord(inodestore.TableMeta, metaNextID, binary.BigEndian.AppendUint64(nil, e.reserved))
 	}
 	id := e.nextID

@@ -220,12 +220,9 @@ func (t *txn) advanceListing(dir *inodestore.Inode, l *Listing) error {
 
 // maxTableBytes is the size at which a sorted table is closed. It leaves room for other mutations
 // in the same journal entry.
-const maxTableBytes = 13 << 18
+var maxTableBytes = host.NewLimit("namespace.maxTableBytes", 13<<18, 1)
 
-var (
-	probeStaged       = host.NewProbe("an import attaches a staged directory")
-	buggifySmallTable = host.NewBuggify("an import logs one sorted table per inode")
-)
+var probeStaged = host.NewProbe("an import attaches a staged directory")
 
 // Staged is a directory whose descendants are in the inode store, but which is not in the tree.
 type Staged struct {
@@ -258,7 +255,7 @@ type NewTree struct {
 // Listing.Staged. inodes is the number of the directories and all of their descendants. The caller
 // must call Discard afterwards, even if Stage fails.
 func (e *Evaluator) Stage(ctx context.Context, trees []NewTree, inodes int, mount *mounttable.Mount) error {
-	s := &staging{e: e, ctx: ctx, source: sourceOf(mount), tableBytes: buggifySmallTable.Bound(e.h, maxTableBytes, 1)}
+	s := &staging{e: e, ctx: ctx, source: sourceOf(mount), tableBytes: maxTableBytes.On(e.h)}
 	defer func() { _, _ = s.table.Finish() }() // Release the writer after an error.
 
 	_, err := e.do(ctx, Request{}, nil, func(t *txn) error {

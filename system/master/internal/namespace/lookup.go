@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
@@ -119,10 +120,12 @@ func ancestor(p dfs.Path, levels int) dfs.Path {
 
 // Limits on one page of a listing.
 const (
-	MaxListEntries     = 10_000
 	DefaultListEntries = 1_000
 	maxListBytes       = 4 << 20 // of inodes; their statuses can be much larger
 )
+
+// MaxListEntries limits the entries in one page of a listing.
+var MaxListEntries = host.NewLimit("namespace.MaxListEntries", 10_000, 1)
 
 // listBytes returns the approximate size of n.
 func listBytes(n *inodestore.Inode) int {
@@ -214,7 +217,7 @@ func (m *StateMachine) List(
 		limit = DefaultListEntries
 	}
 
-	limit = min(limit, MaxListEntries)
+	limit = min(limit, MaxListEntries.On(m.h))
 	size := 0
 	err = r.List(f.inode.ID, after, func(n *inodestore.Inode) bool {
 		if len(entries) == limit || size > maxListBytes {

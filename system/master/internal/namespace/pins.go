@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/snapshot"
 )
@@ -95,10 +96,10 @@ func (m *StateMachine) PinnedAmong(ids []dfs.InodeID) (map[dfs.InodeID]uint64, e
 
 // Scanning a table answers a large block report much faster than one lookup per file, unless the
 // table has many more entries than the report.
-const (
-	minFilesForScan   = 256
-	maxScannedPerFile = 8
-)
+const maxScannedPerFile = 8
+
+// minFilesForScan is the size of the smallest block report for which a table is scanned.
+var minFilesForScan = host.NewLimit("namespace.minFilesForScan", 256, 1)
 
 // ListedAmong calls visit at least once for each of ids that is a key of table. It sorts ids. It
 // does not block Apply, so it may or may not see a concurrent change.
@@ -106,7 +107,7 @@ func (m *StateMachine) ListedAmong(
 	table inodestore.Table, ids []dfs.InodeID, visit func(id dfs.InodeID, value []byte),
 ) error {
 	slices.Sort(ids)
-	if len(ids) >= minFilesForScan {
+	if len(ids) >= minFilesForScan.On(m.h) {
 		budget := maxScannedPerFile * len(ids)
 		err := m.store.Records(table, nil, idKey(uint64(ids[0])), func(key, value []byte) bool {
 			id := dfs.InodeID(keyID(key))

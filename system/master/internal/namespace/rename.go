@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/proto"
@@ -152,14 +153,14 @@ type FingerprintChange struct {
 }
 
 // fingerprintsPerEntry bounds the journal entries of ReplaceFingerprints.
-const fingerprintsPerEntry = 500
+var fingerprintsPerEntry = host.NewLimit("namespace.fingerprintsPerEntry", 500, 1)
 
 // ReplaceFingerprints applies the changes to the files that still have the old fingerprints, and
 // waits until that is applied. The files keep their versions, and so their cached data. The caller
 // holds lock on a directory above them.
 func (e *Evaluator) ReplaceFingerprints(ctx context.Context, lock *PathLock, changes []FingerprintChange) error {
 	root := &Request{Superuser: "root", Identity: dfs.Identity{User: "root"}}
-	for batch := range slices.Chunk(changes, fingerprintsPerEntry) {
+	for batch := range slices.Chunk(changes, fingerprintsPerEntry.On(e.h)) {
 		paths := make([]dfs.Path, len(batch))
 		for i, change := range batch {
 			paths[i] = change.Path

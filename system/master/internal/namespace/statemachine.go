@@ -252,7 +252,7 @@ func (m *StateMachine) Apply(entries []journal.Entry) []error {
 func (m *StateMachine) releaseDecoded() {
 	clear(m.decoded)
 	m.decoded = m.decoded[:0]
-	if cap(m.decoded) > maxInFlight*maxBatchEffects {
+	if cap(m.decoded) > maxInFlight*maxBatchEffects.Default {
 		m.decoded = nil
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/cachelease"
 )
@@ -172,7 +173,7 @@ func (m *StateMachine) Inodes() int64 {
 
 // maxCachedUsage is the number of directories at which usageCache drops those without pending
 // changes.
-const maxCachedUsage = 16_384
+var maxCachedUsage = host.NewLimit("namespace.maxCachedUsage", 16_384, 1)
 
 // usageCache holds the usage of recently changed directories, including all changes that are not
 // applied yet. Evaluator.mu guards it.
@@ -381,7 +382,7 @@ func (e *Evaluator) logUsage(b *batch) {
 	}
 
 	c.dirty = c.dirty[:0]
-	if len(c.dirs) > maxCachedUsage {
+	if len(c.dirs) > maxCachedUsage.On(e.h) {
 		maps.DeleteFunc(c.dirs, func(_ dfs.InodeID, u *cachedUsage) bool {
 			return u.sequence != b.sequence && e.inFlight[u.sequence] == nil
 		})

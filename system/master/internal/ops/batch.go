@@ -18,7 +18,7 @@ import (
 )
 
 // readsInView limits the reads served under one lock of the state machine, which blocks Apply.
-const readsInView = 64
+var readsInView = host.NewLimit("ops.readsInView", 64, 1)
 
 var probeLeasedRead = host.NewProbe("a read relies on its client's lease")
 
@@ -279,7 +279,7 @@ func (b *batch) serveReads() {
 	var rest []unfinished
 	var expiring []metasync.Query
 	var listings []listing
-	for some := range slices.Chunk(b.reads, readsInView) {
+	for some := range slices.Chunk(b.reads, readsInView.On(b.Host)) {
 		_ = b.State.View(func(r inodestore.Reader) error {
 			v := b.newView(r, &b.req)
 			for _, i := range some {

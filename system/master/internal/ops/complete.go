@@ -153,7 +153,8 @@ func completeLocked(
 	write := commit.Write{
 		Prepared: op.Prepared, File: namespace.VersionWritten(op), Length: op.Length, At: at, Resumed: r.HasIntent,
 		// A FUSE mount's conditions only detect other content, so the same bytes are good enough.
-		Contended: (plan.Conditional || plan.Exclusive) && op.WrittenTime == 0,
+		Contended:  (plan.Conditional || plan.Exclusive) && op.WrittenTime == 0,
+		AtMostOnce: at.Mount.Interval() == 0, // Such a mount is linearizable with other programs.
 	}
 
 	if refusal != nil {

@@ -37,7 +37,7 @@ func withFixture(t *testing.T, body func(*fixture)) {
 		leases := cachelease.New(e.Host, coherence.StreamLease, new(cachelease.Counters))
 		cfg := Config{Sessions: sessions.New(e, time.Minute, leases), Accesses: accesstime.New(e)}
 		cfg.Blocks = blockmanager.New(e,
-			blockmanager.Config{Map: blockmap.New(), Workers: workerregistry.New(time.Minute)})
+			blockmanager.Config{Map: blockmap.New(), Workers: workerregistry.New(e.Host, time.Minute)})
 		cfg.Stores = understore.New(e, understore.NewHandles(e.Host, open), cfg.Blocks.FreeFile)
 		cfg.Coherence, _ = coherence.New(e, leases, cfg.Sessions, cfg.Stores.Syncer)
 		f := &fixture{Executor: New(e, cfg), req: e.SystemRequest()}

@@ -81,10 +81,10 @@ func (f *Follower) Execute(
 	}
 
 	results, seen := make([]*proto.Result, 0, len(ops)), index
-	for some := range slices.Chunk(ops, readsInView) {
+	for some := range slices.Chunk(ops, readsInView.On(f.host)) {
 		err := f.state.View(func(r inodestore.Reader) error {
 			seen = f.state.AppliedIndex()
-			v := &view{state: f.state, reader: r, req: &req, pages: &f.pages, fresh: round.fresh}
+			v := &view{host: f.host, state: f.state, reader: r, req: &req, pages: &f.pages, fresh: round.fresh}
 			for _, op := range some {
 				results = append(results, f.read(v, op))
 			}

@@ -20,7 +20,10 @@ var buggifyShortStep = host.NewBuggify("an operation on a tree returns its curso
 // finish before ctx ends.
 func (c *call) stepEnd(ctx context.Context) time.Time {
 	now := c.Host.Now()
-	step := time.Duration(buggifyShortStep.Bound(c.Host, int(maxStepTime), -1))
+	step := maxStepTime
+	if buggifyShortStep.Taken(c.Host) {
+		step = -1
+	}
 	if deadline, ok := ctx.Deadline(); ok {
 		step = min(step, deadline.Sub(now)/3)
 	}

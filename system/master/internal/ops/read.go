@@ -2,6 +2,7 @@ package ops
 
 import (
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/coherence"
 	"github.com/forebay/forebay/system/master/internal/metasync"
@@ -14,6 +15,7 @@ import (
 // view is the context in which read handlers run. It is valid only inside one call of
 // StateMachine.View, which holds a lock, so handlers must not block.
 type view struct {
+	host   host.Host
 	state  *namespace.StateMachine
 	reader inodestore.Reader
 	req    *namespace.Request
@@ -37,7 +39,7 @@ type view struct {
 }
 
 func (x *Executor) newView(r inodestore.Reader, req *namespace.Request) *view {
-	return &view{state: x.State, reader: r, req: req, pages: &x.pages, leader: x}
+	return &view{host: x.Host, state: x.State, reader: r, req: req, pages: &x.pages, leader: x}
 }
 
 // maxResponseBytes limits the size of a batch's results, so that a small request cannot make the

@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	// purgeStep is the number of entries that one step of Purge deletes.
-	purgeStep = 400
 	// After a step, Purge sleeps for purgePauseFactor times the step's duration, and at most for
 	// maxPurgePause. No client waits for a purge, and at full speed its deletions and the
 	// compactions that follow them delay other requests.
 	purgePauseFactor = 3
 	maxPurgePause    = 100 * time.Millisecond
 )
+
+// purgeStep is the number of entries that one step of Purge deletes.
+var purgeStep = host.NewLimit("ops.purgeStep", 400, 1)
 
 // remove removes a file or directory.
 func remove(ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.Remove) (*proto.Result, error) {
@@ -228,14 +229,12 @@ func checkRemoveBelow(ctx context.Context, c *call, r *namespace.Request, p dfs.
 	})
 }
 
-var buggifySmallPurge = host.NewBuggify("removed directories are purged one inode at a time")
-
 // Purge deletes the contents of removed directories in steps, so that mutations can interleave. It
 // returns when none are left or after an error.
 func (x *Executor) Purge() {
 	for x.Blocks.AwaitBacklog(x.Ctx) == nil {
 		began := x.Host.Now()
-		n, err := x.Evaluator.Purge(x.Ctx, buggifySmallPurge.Bound(x.Host, purgeStep, 1), x.Blocks.FreeFile)
+		n, err := x.Evaluator.Purge(x.Ctx, purgeStep.On(x.Host), x.Blocks.FreeFile)
 		if err != nil || n == 0 {
 			return
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -70,7 +71,7 @@ func setAttributeThrough(
 }
 
 // changeStep is the number of inodes that a recursive change proposes before it waits for them.
-const changeStep = 256
+var changeStep = host.NewLimit("ops.changeStep", 256, 1)
 
 // treeChange is one request's part of a recursive SetAttribute.
 type treeChange struct {
@@ -120,7 +121,7 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 			}
 
 			t.count++
-			if err == nil && t.count%changeStep == 0 {
+			if err == nil && t.count%int64(changeStep.On(t.c.Host)) == 0 {
 				err = t.wait(ctx)
 				t.c.Pause(t.began)
 				t.began = t.c.Host.Now()

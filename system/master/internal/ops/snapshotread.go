@@ -9,6 +9,7 @@ import (
 	protobuf "google.golang.org/protobuf/proto"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/coherence"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -27,9 +28,10 @@ const (
 	opListSnapshots = "list dataset snapshots"
 
 	permList = namespace.PermRead | namespace.PermSearch
-	// snapshotPage is the number of records that one ListSnapshots returns at most.
-	snapshotPage = 1000
 )
+
+// snapshotPage is the number of records that one ListSnapshots returns at most.
+var snapshotPage = host.NewLimit("ops.snapshotPage", 1000, 1)
 
 // serve runs the handler of the read op, unless its path is virtual.
 func (v *view) serve(s *spec, op *proto.Operation) (*proto.Result, error) {
@@ -308,7 +310,7 @@ func (v *view) readSnapshotPage(p dfs.Path, op *proto.ListSnapshots) (_ *proto.R
 	bytes := 0
 	listable := map[dfs.Path]bool{p: true}
 	for _, s := range v.state.DatasetSnapshots().List(p, op.Recursive, after) {
-		if n := len(res.Snapshots); n == snapshotPage || bytes >= rpc.MaxListBytes {
+		if n := len(res.Snapshots); n == snapshotPage.On(v.host) || bytes >= rpc.MaxListBytes {
 			res.NextToken = string(snapshot.Root(res.Snapshots[n-1]))
 			break
 		}

@@ -222,7 +222,7 @@ func TestSnapshotLifetime(t *testing.T) {
 
 		first := f.ok(asAnn, &proto.ListSnapshots{Path: "/m/a/d"})
 		second := f.ok(asAnn, &proto.ListSnapshots{Path: "/m/a/d", StartAfter: first.NextToken})
-		if len(first.Snapshots) != snapshotPage || len(second.Snapshots) != 24 || second.NextToken != "" {
+		if len(first.Snapshots) != snapshotPage.Default || len(second.Snapshots) != 24 || second.NextToken != "" {
 			t.Errorf("the pages have %d and %d records", len(first.Snapshots), len(second.Snapshots))
 		}
 	})

@@ -53,6 +53,9 @@ type storeRename struct {
 	record   namespace.Rename
 	progress ufs.RenameProgress
 	result   *proto.Result // set by the commit
+	// inherited is set if an earlier leader began the rename. Its copy is repeated on any mount,
+	// because a failover must not fail the rename.
+	inherited bool
 
 	mu     sync.Mutex
 	copies []namespace.FingerprintChange // of the files that the namespace has
@@ -140,8 +143,9 @@ func (s *storeRename) attempt(ctx context.Context) error {
 	o := ufs.RenameOptions{
 		ID: s.record.ID, NoReplace: noReplace, Resume: s.progress.Started,
 		Replaces: s.record.Replaces, IfReplaces: s.record.IfReplaces,
-		Checked: !noReplace && !s.c.exists(s.record.To), // See renameThrough.
-		Copied:  s.noteCopy, Progress: &s.progress,
+		Checked:    !noReplace && !s.c.exists(s.record.To),   // See renameThrough.
+		AtMostOnce: at.Mount.Interval() == 0 && !s.inherited, // See completeLocked.
+		Copied:     s.noteCopy, Progress: &s.progress,
 		Commit: func(source ufs.Entry) error { return s.commit(&source) },
 	}
 
@@ -400,7 +404,7 @@ func (x *Executor) resumeRenames(ctx context.Context) error {
 	}
 
 	for _, record := range unfinished {
-		s := &storeRename{c: x.background(), record: record}
+		s := &storeRename{c: x.background(), record: record, inherited: true}
 		s.progress.Started = true
 		s.progress.Committed = record.Committed.Entry()
 		s.r = namespace.Request{

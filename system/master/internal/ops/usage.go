@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -11,7 +12,7 @@ import (
 )
 
 // quotaPage is the number of directories that one ListQuotas examines.
-const quotaPage = 256
+var quotaPage = host.NewLimit("ops.quotaPage", 256, 1)
 
 // getUsage returns the totals of a tree. It needs permission to list the directory, but none on its
 // descendants.
@@ -51,10 +52,11 @@ func (v *view) isTreeStale(p dfs.Path) bool {
 
 // listQuotas returns one page of the directories with a quota.
 func listQuotas(v *view, op *proto.ListQuotas) (*proto.Result, error) {
-	dirs, err := namespace.Quotas(v.reader, dfs.InodeID(op.From), quotaPage)
+	page := quotaPage.On(v.host)
+	dirs, err := namespace.Quotas(v.reader, dfs.InodeID(op.From), page)
 	res := &proto.Result{}
-	if len(dirs) == quotaPage {
-		res.NextQuotaInode = uint64(dirs[quotaPage-1].Inode.ID + 1)
+	if len(dirs) == page {
+		res.NextQuotaInode = uint64(dirs[page-1].Inode.ID + 1)
 	}
 
 	for _, dir := range dirs {

@@ -47,7 +47,7 @@ func (p *Persister) conflict(
 // store in the background, and allows an upload once the rival has changed or gone. mu is held.
 func (p *Persister) recheckRival(n *inodestore.Inode, state *attempt) {
 	rival, mount := state.rival, state.mount
-	if p.pendingResults[mount] >= MaxInFlight { // Leave room for the results of uploads.
+	if p.pendingResults[mount] >= MaxInFlight.On(p.Host) { // Leave room for the results of uploads.
 		return
 	}
 

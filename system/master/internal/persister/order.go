@@ -186,7 +186,7 @@ func (p *Persister) moveBarriers() bool {
 
 	next := p.Evaluator.NextInodeID()
 	var moving []*barrier
-	for page := range slices.Chunk(barriers, PageSize) {
+	for page := range slices.Chunk(barriers, PageSize.On(p.Host)) {
 		began := p.Host.Now()
 		for _, b := range page {
 			if b.end == 0 {
@@ -219,7 +219,7 @@ func (p *Persister) moveBarriers() bool {
 func (p *Persister) isAlone(b *barrier) (alone bool) {
 	_ = p.State.View(func(r inodestore.Reader) error { // After an error, the search of the queue decides.
 		dir, _, _, err := p.State.PeekLocked(b.dir())
-		budget := buggifySmallPage.Bound(p.Host, PageSize, 1)
+		budget := PageSize.On(p.Host)
 		alone = err == nil && (dir == nil || !b.mayWaitFor(r, namespace.File{Path: b.dir(), Inode: dir}, &budget))
 		return err
 	})
@@ -287,7 +287,7 @@ func (p *Persister) findBlockers(barriers []*barrier) error {
 
 	for len(byDir) > 0 && from < end {
 		began := p.Host.Now()
-		page := buggifySmallPage.Bound(p.Host, PageSize, 1)
+		page := PageSize.On(p.Host)
 		queue, err := p.State.PersistQueue(from, page)
 		if err != nil {
 			return err
@@ -374,7 +374,7 @@ func (p *Persister) hasFailed(file namespace.File) (failed, retrying bool) {
 // over a long queue would not return to them for a long time. busy is as in Schedule.
 func (p *Persister) assignReleased(busy map[dfs.MountID]int) {
 	p.mu.Lock()
-	page := slices.Clone(p.released[:min(len(p.released), PageSize)])
+	page := slices.Clone(p.released[:min(len(p.released), PageSize.On(p.Host))])
 	p.released = p.released[len(page):]
 	p.mu.Unlock()
 
@@ -386,7 +386,7 @@ func (p *Persister) assignReleased(busy map[dfs.MountID]int) {
 
 		switch mount, _ := p.State.Mounts().Resolve(path); {
 		case mount == nil:
-		case busy[mount.ID] >= MaxInFlight:
+		case busy[mount.ID] >= MaxInFlight.On(p.Host):
 			p.mu.Lock()
 			p.released = append(p.released, id)
 			p.mu.Unlock()

@@ -17,20 +17,21 @@ import (
 	"github.com/forebay/forebay/system/proto"
 )
 
-var buggifySmallPage = host.NewBuggify("the persist queue is read one file at a time")
-
 // Limits and timing of asynchronous persistence.
 const (
-	MaxInFlight       = 1000 // the maximum number of PERSIST commands that await a result, per mount
-	PageSize          = 512
 	Lease             = 5 * time.Minute // a command without a result is reissued after this
 	persistBackoffMin = time.Second
 	persistBackoffMax = time.Minute
-	maxPersistResults = 64              // results processed concurrently, per mount
-	maxPendingResults = 2 * MaxInFlight // per mount; leaves room for those of reissued commands
+	maxPersistResults = 64 // results processed concurrently, per mount
 	EmptyFileDelay    = time.Second
 	maxEmptyFileDelay = 10 * time.Second // the longest delay for an empty file that keeps changing
 )
+
+// PageSize is the number of queued files that are read under one lock.
+var PageSize = host.NewLimit("persister.PageSize", 512, 1)
+
+// MaxInFlight limits the PERSIST commands that await a result, per mount.
+var MaxInFlight = host.NewLimit("persister.MaxInFlight", 1000, 2)
 
 // A checkpoint is usually renamed right after it is closed, which would waste an upload to its
 // first name. So the upload of a large file starts after a delay.
@@ -125,7 +126,7 @@ func (p *Persister) Schedule() {
 	from, busy := p.startPage()
 	p.assignReleased(busy)
 
-	page := buggifySmallPage.Bound(p.Host, PageSize, 1)
+	page := PageSize.On(p.Host)
 	queue, err := p.State.PersistQueue(from, page)
 	if err != nil {
 		p.Log.Warn("cannot read the persist queue", "error", err)
@@ -144,7 +145,7 @@ func (p *Persister) Schedule() {
 			mount = m.ID
 		}
 
-		if busy[mount] < MaxInFlight {
+		if busy[mount] < MaxInFlight.On(p.Host) {
 			if p.assign(file, mount) {
 				busy[mount]++
 			}
@@ -320,7 +321,7 @@ func (p *Persister) Requeue(id dfs.WorkerID, problem string) {
 
 // Problems describes up to limit files near the head of the queue that could not be persisted.
 func (p *Persister) Problems(limit int) []string {
-	queue, err := p.State.PersistQueue(0, MaxInFlight)
+	queue, err := p.State.PersistQueue(0, MaxInFlight.On(p.Host))
 	if err != nil {
 		return []string{"cannot read the persist queue: " + err.Error()}
 	}

@@ -24,7 +24,7 @@ var probeLatePersist = host.NewProbe("a stale persist result is discarded")
 const maxUncheckedBytes = 256 << 10
 
 // Report processes a worker's persist results in the background. It never blocks, because they
-// arrive with a heartbeat. It drops a result beyond maxPendingResults, whose file is then
+// arrive with a heartbeat. It drops a result beyond twice MaxInFlight, whose file is then
 // reassigned when the command times out after Lease.
 func (p *Persister) Report(results []*proto.PersistResult) {
 	dropped := 0
@@ -53,7 +53,7 @@ func (p *Persister) Report(results []*proto.PersistResult) {
 func (p *Persister) addPending(mount dfs.MountID) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.pendingResults[mount] >= maxPendingResults {
+	if p.pendingResults[mount] >= 2*MaxInFlight.On(p.Host) { // Leave room for the results of reissued commands.
 		return false
 	}
 	p.pendingResults[mount]++
@@ -85,9 +85,8 @@ func (p *Persister) finish(res *proto.PersistResult) {
 // endAttempt records the outcome of the attempt to persist the version in res.
 func (p *Persister) endAttempt(res *proto.PersistResult, err error) {
 	id := dfs.InodeID(res.Inode)
-	if _, n, _ := p.State.PathOf(id); n != nil && n.Persist == dfs.ToBePersisted && n.Version > res.Version {
-		return // Schedule continues with the newer version.
-	}
+	_, n, _ := p.State.PathOf(id)
+	superseded := n != nil && n.Persist == dfs.ToBePersisted && n.Version > res.Version
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -97,13 +96,16 @@ func (p *Persister) endAttempt(res *proto.PersistResult, err error) {
 		return // The result is for an older version.
 	}
 
+	state.worker = "" // The file no longer counts toward MaxInFlight.
+	if superseded {
+		return // Schedule continues with the newer version.
+	}
 	if err == nil {
 		delete(p.attempts, id)
 		return
 	}
 
 	state.failures++
-	state.worker = ""
 	state.problem = err.Error()
 	state.rival, _ = errors.AsType[*rivalError](err)
 	backoff := min(persistBackoffMin<<min(state.failures-1, 10), persistBackoffMax)

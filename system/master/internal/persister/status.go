@@ -19,14 +19,14 @@ func (p *Persister) Status(
 		return nil, err
 	}
 
-	queue, err := p.State.PersistQueue(from, PageSize)
+	queue, err := p.State.PersistQueue(from, PageSize.On(p.Host))
 	if err != nil {
 		return nil, err
 	}
 
 	page := &proto.PersistStatusResponse{}
 	starting := p.blocks.Awaiting()
-	if len(queue) == PageSize {
+	if len(queue) == PageSize.On(p.Host) {
 		page.Next = uint64(queue[len(queue)-1].Inode.ID) + 1
 	}
 

@@ -97,7 +97,7 @@ func (d *Decommissioner) Scan() {
 	}
 
 	r := d.round
-	for r.part < blockmap.Parts && len(r.underReplicated) < maxJobFiles && r.bytes < maxJobPathBytes {
+	for r.part < blockmap.Parts && len(r.underReplicated) < maxJobFiles.On(d.Host) && r.bytes < maxJobPathBytes {
 		if d.Ctx.Err() != nil || d.Host.Now().Sub(now) > scanBudget {
 			return
 		}

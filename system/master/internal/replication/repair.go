@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
@@ -23,12 +24,14 @@ import (
 	"github.com/forebay/forebay/system/master/internal/namespace"
 )
 
-// Limits of a Repairer.
-const (
-	replicaPage  = 1000    // files read under one lock
-	replicaPages = 20      // pages per scan
-	maxQueued    = 1 << 20 // files that wait to be checked
-)
+// maxQueued limits the files that wait to be checked.
+var maxQueued = host.NewLimit("replication.maxQueued", 1<<20, 1)
+
+// replicaPages is the number of pages in one scan.
+var replicaPages = host.NewLimit("replication.replicaPages", 20, 1)
+
+// replicaPage is the number of files that are read under one lock.
+var replicaPage = host.NewLimit("replication.replicaPage", 1000, 1)
 
 // Repairer enforces the replication bounds of files. It submits a repair job for the
 // under-replicated ones, and drops the excess replicas of the over-replicated ones.
@@ -67,7 +70,7 @@ func NewRepairer(epoch *leadership.Epoch, blocks *blockmanager.Manager, jobs *jo
 func (r *Repairer) Check(file dfs.InodeID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.queue) >= maxQueued {
+	if len(r.queue) >= maxQueued.On(r.Host) {
 		r.needPass = true
 	} else if !r.queued[file] {
 		r.queue, r.queued[file] = append(r.queue, file), true
@@ -90,7 +93,9 @@ func (r *Repairer) Scan() {
 	var underReplicated []namespace.File
 	var again []dfs.InodeID
 	bytes := 0
-	for page := 0; page < replicaPages && len(underReplicated) < maxJobFiles && bytes < maxJobPathBytes; page++ {
+	maxPages := replicaPages.On(r.Host)
+	maxFiles := maxJobFiles.On(r.Host)
+	for page := 0; page < maxPages && len(underReplicated) < maxFiles && bytes < maxJobPathBytes; page++ {
 		files, more := r.nextFiles(page%2 == 0)
 		if len(files) > 0 && !r.tracking {
 			r.tracking = true
@@ -171,7 +176,7 @@ func (r *Repairer) nextFiles(preferQueue bool) (files []namespace.File, more boo
 	}
 
 	if preferQueue || !r.passing {
-		n := min(len(r.queue), replicaPage)
+		n := min(len(r.queue), replicaPage.On(r.Host))
 		ids, r.queue = r.queue[:n], r.queue[n:]
 	}
 
@@ -186,9 +191,10 @@ func (r *Repairer) nextFiles(preferQueue bool) (files []namespace.File, more boo
 	if len(ids) > 0 {
 		files, err = r.State.ReplicatedFiles(ids)
 	} else if r.passing {
-		files, err = r.State.Replicated(r.cursor, replicaPage)
-		if len(files) == replicaPage {
-			r.cursor = files[replicaPage-1].Inode.ID + 1
+		page := replicaPage.On(r.Host)
+		files, err = r.State.Replicated(r.cursor, page)
+		if len(files) == page {
+			r.cursor = files[page-1].Inode.ID + 1
 		} else {
 			r.passing = err != nil
 		}

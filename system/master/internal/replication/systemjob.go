@@ -4,6 +4,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/jobmaster"
@@ -16,12 +17,16 @@ import (
 // Size limits and backoff of the jobs that the leader submits itself.
 const (
 	reportDelay     = 2 * time.Second  // the time that workers get to report their new blocks after a job finishes
-	maxTaskFiles    = 200              // files per task
-	maxJobFiles     = 5000             // files per job
 	maxJobPathBytes = 512 << 10        // bytes of paths per job, which are logged in one entry
 	minBackoff      = 30 * time.Second // after a failed job; doubles with each further failure
 	maxBackoff      = 10 * time.Minute
 )
+
+// maxJobFiles is the number of files in one job.
+var maxJobFiles = host.NewLimit("replication.maxJobFiles", 5000, 2)
+
+// maxTaskFiles is the number of files in one task.
+var maxTaskFiles = host.NewLimit("replication.maxTaskFiles", 200, 1)
 
 // systemJob runs jobs of one kind that the leader submits itself. It runs one at a time, because a
 // job's effect shows in the block map only after the workers' next heartbeats. A new leader adopts
@@ -77,15 +82,16 @@ func (c *systemJob) busy(now time.Time) bool {
 // because the next scan finds the same files.
 func (c *systemJob) submit(files []namespace.File) {
 	var tasks []*proto.JobTask
+	taskFiles := int64(maxTaskFiles.On(c.Host))
 	bytes := 0
-	for _, f := range files[:min(len(files), 2*maxJobFiles)] {
+	for _, f := range files[:min(len(files), 2*maxJobFiles.On(c.Host))] {
 		// A scan can overshoot its limits. The next one finds the files that are left out.
 		bytes += len(f.Path)
 		if bytes > 2*maxJobPathBytes && len(tasks) > 0 {
 			break
 		}
 
-		if n := len(tasks); n == 0 || tasks[n-1].Files >= maxTaskFiles || tasks[n-1].Bytes >= job.TaskBytes {
+		if n := len(tasks); n == 0 || tasks[n-1].Files >= taskFiles || tasks[n-1].Bytes >= job.TaskBytes {
 			tasks = append(tasks, &proto.JobTask{})
 		}
 		t := tasks[len(tasks)-1]

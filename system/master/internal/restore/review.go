@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/jobmaster"
@@ -25,10 +26,12 @@ import (
 var kinds = []string{"job", "policy", "interrupted", "persist", "access"}
 
 const (
-	pageSize     = 256 // records that one page examines
-	slowPageSize = 16  // the same, if each takes a request to an under store
-	pathsShown   = 3   // of one job
+	slowPageSize = 16 // replaces pageSize if each record takes a request to an under store
+	pathsShown   = 3  // of one job
 )
+
+// pageSize is the number of records that one page examines.
+var pageSize = host.NewLimit("restore.pageSize", 256, 1)
 
 // Review lists, releases and discards held orders. It is safe for concurrent use.
 type Review struct {
@@ -129,7 +132,7 @@ func (r *Review) find(
 	case action == proto.HeldOrdersRequest_DISCARD:
 		return r.findFiles(ctx, from, slowPageSize)
 	}
-	return r.findFiles(ctx, from, pageSize)
+	return r.findFiles(ctx, from, pageSize.On(r.Host))
 }
 
 func (r *Review) findJobs(ctx context.Context, from string) (orders []order, next string, err error) {
@@ -137,7 +140,7 @@ func (r *Review) findJobs(ctx context.Context, from string) (orders []order, nex
 	var held []*proto.Job
 	var more bool
 	err = r.jobs.With(ctx, func(_ time.Time, s *job.Scheduler) error {
-		held, more = s.List(false, before, pageSize, (*proto.Job).GetHeld)
+		held, more = s.List(false, before, pageSize.On(r.Host), (*proto.Job).GetHeld)
 		return nil
 	})
 
@@ -201,10 +204,11 @@ func (r *Review) findPolicies(ctx context.Context) (orders []order, err error) {
 }
 
 func (r *Review) findInterrupted(ctx context.Context, from string) (orders []order, next string, err error) {
-	changes, err := r.State.InterruptedChanges(from, pageSize+1)
-	if len(changes) > pageSize {
-		next = string(changes[pageSize].Path)
-		changes = changes[:pageSize]
+	page := pageSize.On(r.Host)
+	changes, err := r.State.InterruptedChanges(from, page+1)
+	if len(changes) > page {
+		next = string(changes[page].Path)
+		changes = changes[:page]
 	}
 
 	for _, c := range changes {
@@ -260,10 +264,11 @@ func (r *Review) adoptStored(ctx context.Context, f namespace.File) error {
 
 func (r *Review) findEntries(ctx context.Context, from string) (orders []order, next string, err error) {
 	first, _ := strconv.ParseUint(from, 10, 64)
-	entries, err := r.State.HeldEntries(dfs.InodeID(first), pageSize+1)
-	if len(entries) > pageSize {
-		next = fmt.Sprint(uint64(entries[pageSize].Inode.ID))
-		entries = entries[:pageSize]
+	page := pageSize.On(r.Host)
+	entries, err := r.State.HeldEntries(dfs.InodeID(first), page+1)
+	if len(entries) > page {
+		next = fmt.Sprint(uint64(entries[page].Inode.ID))
+		entries = entries[:page]
 	}
 
 	for _, f := range entries {

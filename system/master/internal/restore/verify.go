@@ -136,7 +136,7 @@ func (v *Verifier) verifyTree(hold mounttable.Hold, p dfs.Path, n *inodestore.In
 		var page []*inodestore.Inode
 		err := v.State.Store().List(n.ID, after, func(child *inodestore.Inode) bool {
 			page = append(page, child)
-			return len(page) < pageSize
+			return len(page) < pageSize.On(v.Host)
 		})
 		if err != nil || len(page) == 0 {
 			return cmp.Or(err, denied)

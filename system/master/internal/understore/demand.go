@@ -28,8 +28,6 @@ const (
 	// extraTreePages is added to the cost of a tree, so that two listings do not load their
 	// siblings.
 	extraTreePages = 2
-	// maxDemands limits the directories and trees whose lookups are counted.
-	maxDemands = 200_000
 
 	// Once lookups have paid for the listings of two siblings, each such listing pays for
 	// siblingPages of the others, which are then listed at their first lookup. A job reads them
@@ -45,6 +43,9 @@ const (
 	directoryWait   = 7 * time.Second
 	treeWait        = 2 * time.Second
 )
+
+// maxDemands limits the directories and trees whose lookups are counted.
+var maxDemands = host.NewLimit("understore.maxDemands", 200_000, 2)
 
 // demand decides when one listing should replace many lookups. It is safe for concurrent use.
 type demand struct {
@@ -103,7 +104,7 @@ func (l *listing) timeout(now time.Time) time.Duration {
 // newDemand returns a demand that has counted nothing.
 func newDemand(h host.Host, state *namespace.StateMachine) *demand {
 	d := &demand{h: h, state: state}
-	d.targets.Limit, d.prepaid.Limit = maxDemands, maxDemands
+	d.targets.Limit, d.prepaid.Limit = maxDemands.On(h), maxDemands.On(h)
 	return d
 }
 

@@ -5,16 +5,16 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 )
 
-const (
-	// filesPerBroadcast limits the files in one command.
-	filesPerBroadcast = 256
-	// workersPerFlushMillisecond sets how long a broadcast waits for more files, because the cost
-	// of a command grows with the cluster. With 3,000 workers it waits for up to 300 ms.
-	workersPerFlushMillisecond = 10
-)
+// workersPerFlushMillisecond sets how long a broadcast waits for more files, because the cost
+// of a command grows with the cluster. With 3,000 workers it waits for up to 300 ms.
+const workersPerFlushMillisecond = 10
+
+// filesPerBroadcast limits the files in one command.
+var filesPerBroadcast = host.NewLimit("workerregistry.filesPerBroadcast", 256, 1)
 
 // broadcast is a command for all workers that is still collecting files.
 type broadcast struct {
@@ -51,7 +51,7 @@ func (r *Registry) Broadcast(action proto.WorkerCommand_Action, f dfs.FileVersio
 
 	b := &r.broadcasts[i]
 	b.add(f)
-	if filesIn(b.command) == filesPerBroadcast {
+	if filesIn(b.command) == filesPerBroadcast.On(r.h) {
 		r.flush()
 	}
 }

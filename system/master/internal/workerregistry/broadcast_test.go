@@ -14,7 +14,7 @@ import (
 func TestBroadcast(t *testing.T) {
 	const files = maxBacklogFiles + 1000
 	now := time.Unix(1000, 0)
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)}
 
 	nth := func(i int) (proto.WorkerCommand_Action, dfs.FileVersion) {

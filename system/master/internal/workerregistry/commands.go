@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
@@ -18,11 +19,11 @@ const maxCommands = 20_000
 // maxBacklogFiles is the number of files in a worker's queued commands at which it is backlogged.
 const maxBacklogFiles = 100_000
 
-// Limits on the commands in one response, and on the files that they name.
-const (
-	commandsPerHeartbeat = 2_000
-	filesPerHeartbeat    = 8_192
-)
+// filesPerHeartbeat limits the files that the commands of one response name.
+var filesPerHeartbeat = host.NewLimit("workerregistry.filesPerHeartbeat", 8_192, 1)
+
+// commandsPerHeartbeat limits the commands in one response.
+var commandsPerHeartbeat = host.NewLimit("workerregistry.commandsPerHeartbeat", 2_000, 2)
 
 // maxHeartbeats is the target for the total number of heartbeats per second. Each costs the leader
 // tens of microseconds.
@@ -74,7 +75,7 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 		w.commands, w.sent = w.commands[w.sent:], 0
 	}
 
-	commands := w.nextCommands()
+	commands := w.nextCommands(r.h)
 	w.sent = len(commands)
 	w.sequence++
 	return &proto.HeartbeatResponse{
@@ -84,12 +85,12 @@ func (r *Registry) Heartbeat(req *proto.HeartbeatRequest, now time.Time) (respon
 }
 
 // nextCommands returns the oldest commands that fit in one response.
-func (w *worker) nextCommands() []*proto.WorkerCommand {
+func (w *worker) nextCommands(h host.Host) []*proto.WorkerCommand {
 	count := 0
-	for files := 0; count < len(w.commands) && files < filesPerHeartbeat; count++ {
+	for files := 0; count < len(w.commands) && files < filesPerHeartbeat.On(h); count++ {
 		files += filesIn(w.commands[count])
 	}
-	return rpc.FittingPrefix(w.commands, min(count, commandsPerHeartbeat))
+	return rpc.FittingPrefix(w.commands, min(count, commandsPerHeartbeat.On(h)))
 }
 
 func filesIn(c *proto.WorkerCommand) int { return 1 + len(c.MoreInodes) }
@@ -156,8 +157,9 @@ func (w *worker) backlogged() bool {
 	return w.live && (len(w.commands) >= maxCommands/2 || w.queuedFiles >= maxBacklogFiles)
 }
 
-// maxBestEffort is the queue length at which EnqueueBestEffort drops commands.
-const maxBestEffort = commandsPerHeartbeat / 2
+// maxBestEffort is the queue length at which EnqueueBestEffort drops commands. It is half of the
+// default of commandsPerHeartbeat.
+const maxBestEffort = 1_000
 
 // EnqueueBestEffort is like Enqueue for a command that will be reissued if it is still needed. It
 // drops the command if the queue is long, so such commands never delay others or cause an overflow.

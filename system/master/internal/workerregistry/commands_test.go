@@ -12,7 +12,7 @@ import (
 // TestBestEffortIsBounded checks that any number of best-effort commands leaves space in the next
 // response for a regular command.
 func TestBestEffortIsBounded(t *testing.T) {
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	now := time.Unix(1000, 0)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)
 	r.Complete("w", lease, now)
@@ -31,7 +31,7 @@ func TestBestEffortIsBounded(t *testing.T) {
 
 // TestLargeCommands checks that commands that exceed one message all arrive, without a pause.
 func TestLargeCommands(t *testing.T) {
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	now := time.Unix(1000, 0)
 	request := &proto.HeartbeatRequest{Worker: "w", Lease: r.Begin(&proto.WorkerInfo{Id: "w"}, nil, now)}
 	r.Complete("w", request.Lease, now)

@@ -14,7 +14,7 @@ import (
 // list for clients. It also checks that WritesStopped counts only if the worker reports it after
 // decommissioning began, and that membership changes advance the generation number.
 func TestDecommissioning(t *testing.T) {
-	r := New(10 * time.Second)
+	r := New(nil, 10*time.Second)
 	now := time.Unix(1000, 0)
 	join := func(id string) uint64 {
 		lease := r.Begin(&proto.WorkerInfo{Id: id, Tiers: []*proto.TierInfo{{CapacityBytes: 100}}}, nil, now)

@@ -16,7 +16,7 @@ import (
 // TestVersion checks that the placement version changes exactly when a worker is added, is lost or
 // changes its capacity.
 func TestVersion(t *testing.T) {
-	r := New(10 * time.Second)
+	r := New(nil, 10*time.Second)
 	now := time.Unix(1000, 0)
 	last := r.Version()
 	changed := func(what string, want bool) {
@@ -77,7 +77,7 @@ func TestPlacement(t *testing.T) {
 			{Name: "HDD", CapacityBytes: 7, Failed: true}}}
 	}
 
-	a, b := New(10*time.Second), New(10*time.Second)
+	a, b := New(nil, 10*time.Second), New(nil, 10*time.Second)
 	for _, id := range []string{"x", "y", "z"} {
 		a.Begin(info(id, 100), nil, now)
 	}
@@ -117,7 +117,7 @@ func TestHeartbeatInterval(t *testing.T) {
 	for workers, want := range map[int]time.Duration{
 		0: 0, 3: 3 * time.Millisecond, 3000: 3 * time.Second, 100_000: 5 * time.Second,
 	} {
-		r := New(30 * time.Second)
+		r := New(nil, 30*time.Second)
 		for i := range workers {
 			r.Begin(&proto.WorkerInfo{Id: strconv.Itoa(i)}, nil, time.Unix(1000, 0))
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/placement"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -50,6 +51,7 @@ type worker struct {
 // Registry tracks the workers. It is safe for concurrent use, and never calls out while holding its
 // lock.
 type Registry struct {
+	h         host.Host
 	lostAfter time.Duration
 	policy    string // see SetPolicy
 
@@ -68,8 +70,8 @@ type Registry struct {
 }
 
 // New returns an empty registry in which a worker is lost after lostAfter without a heartbeat.
-func New(lostAfter time.Duration) *Registry {
-	return &Registry{lostAfter: lostAfter, workers: map[dfs.WorkerID]*worker{}, refused: map[string]refusal{}}
+func New(h host.Host, lostAfter time.Duration) *Registry {
+	return &Registry{h: h, lostAfter: lostAfter, workers: map[dfs.WorkerID]*worker{}, refused: map[string]refusal{}}
 }
 
 // Begin starts a registration and returns its lease, which replaces any earlier lease of the

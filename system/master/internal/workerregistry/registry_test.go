@@ -17,7 +17,7 @@ func beat(worker string, lease uint64) *proto.HeartbeatRequest {
 }
 
 func TestWorkerLifecycle(t *testing.T) {
-	r := New(10 * time.Second)
+	r := New(nil, 10*time.Second)
 	if _, ok := r.Heartbeat(beat("w", 1), start); ok {
 		t.Error("the heartbeat of an unknown worker was accepted")
 	}
@@ -50,7 +50,7 @@ func TestWorkerLifecycle(t *testing.T) {
 }
 
 func TestSecondRegistrationEndsTheFirst(t *testing.T) {
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	first := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	second := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	if r.Complete("w", first, start) || r.Touch("w", first, start) {
@@ -66,11 +66,11 @@ func commandsOf(response *proto.HeartbeatResponse, _ bool) []*proto.WorkerComman
 }
 
 func TestCommandsAreBoundedAndInOrder(t *testing.T) {
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	r.Complete("w", lease, start)
 
-	for i := range commandsPerHeartbeat + 5 {
+	for i := range commandsPerHeartbeat.Default + 5 {
 		r.Enqueue("w", &proto.WorkerCommand{Inode: uint64(i)})
 	}
 
@@ -81,8 +81,8 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 	heard.AckedSequence = again.Sequence
 	got := again.Commands
 	rest := commandsOf(r.Heartbeat(heard, start))
-	if len(first.Commands) != commandsPerHeartbeat || len(got) != commandsPerHeartbeat || len(rest) != 5 ||
-		got[1].Inode != 1 || rest[0].Inode != commandsPerHeartbeat {
+	if len(first.Commands) != commandsPerHeartbeat.Default || len(got) != commandsPerHeartbeat.Default ||
+		len(rest) != 5 || got[1].Inode != 1 || int(rest[0].Inode) != commandsPerHeartbeat.Default {
 		t.Fatalf("%d, %d again, then %d commands", len(first.Commands), len(got), len(rest))
 	}
 
@@ -101,7 +101,7 @@ func TestCommandsAreBoundedAndInOrder(t *testing.T) {
 }
 
 func TestCommandsSurviveReRegistration(t *testing.T) {
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	r.Enqueue("w", &proto.WorkerCommand{Inode: 5})
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
@@ -116,7 +116,7 @@ func TestCommandsSurviveReRegistration(t *testing.T) {
 }
 
 func TestHeartbeatUpdatesTiers(t *testing.T) {
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	req := beat("w", lease)
 	req.Tiers = []*proto.TierInfo{{Name: "MEM", UsedBytes: 7}}
@@ -130,7 +130,7 @@ func TestHeartbeatUpdatesTiers(t *testing.T) {
 // newer one.
 func TestAbortedRegistration(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	info := &proto.WorkerInfo{Id: "w", Address: "w:1"}
 	beat := func(lease uint64) bool {
 		_, ok := r.Heartbeat(&proto.HeartbeatRequest{Worker: "w", Lease: lease}, now)
@@ -161,7 +161,7 @@ func TestAbortedRegistration(t *testing.T) {
 // TestLostWorkersAreForgotten checks that a lost worker is removed from the list after a day.
 func TestLostWorkersAreForgotten(t *testing.T) {
 	now := time.Unix(1_700_000_000, 0)
-	r := New(time.Minute)
+	r := New(nil, time.Minute)
 	r.Touch("w", r.Begin(&proto.WorkerInfo{Id: "w", Address: "w:1"}, nil, now), now)
 
 	for _, c := range []struct {
@@ -178,7 +178,7 @@ func TestLostWorkersAreForgotten(t *testing.T) {
 // TestLostWhileRegistering checks that a worker that is lost during its registration cannot
 // continue it, but can start a new one.
 func TestLostWhileRegistering(t *testing.T) {
-	r := New(10 * time.Second)
+	r := New(nil, 10*time.Second)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	if !r.Touch("w", lease, start.Add(9*time.Second)) {
 		t.Error("a live registration was ended")
@@ -210,7 +210,7 @@ func TestLostWhileRegistering(t *testing.T) {
 // TestQueuedRegistration checks that a worker does not expire while its registration is queued, and
 // that its timeout starts when the stream ends.
 func TestQueuedRegistration(t *testing.T) {
-	r := New(10 * time.Second)
+	r := New(nil, 10*time.Second)
 	lease := r.Begin(&proto.WorkerInfo{Id: "w"}, nil, start)
 	later := start.Add(time.Hour)
 	if lost := r.Expire(later); len(lost) != 0 || !r.Live("w") || r.AllReported() {
@@ -241,7 +241,7 @@ func TestRegistryAgainstModel(t *testing.T) {
 
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 2))
-		r := New(10 * time.Second)
+		r := New(nil, 10*time.Second)
 		model := map[string]*life{}
 		now := start
 		for step := range 2000 {
