@@ -57,7 +57,7 @@ var layers = [][]string{
 	{"sim/scenario/spec"},
 	{"sim/scenario/internal/state"},
 	{"sim/scenario/measure", "sim/scenario/internal/user"},
-	{"sim/scenario/internal/tenants", "sim/scenario/internal/snapshots"},
+	{"sim/scenario/internal/tenants", "sim/scenario/internal/snapshots", "sim/scenario/internal/trees"},
 	{"sim/scenario/internal/ops", "sim/scenario/internal/faults", "sim/scenario/internal/checks"},
 	{"sim/scenario"},
 	{"sim/shrink"},

@@ -59,7 +59,6 @@ var exempt = map[string]string{
 	"fuse/internal/server":           "it serves the real kernel",
 	"fuse/internal/mountpoint":       "it examines real mounts",
 	"fuse/internal/passthrough":      "it registers real files with the kernel",
-	"fuse/internal/kernelcache":      "it runs only under a real supervisor",
 	"fuse/internal/identity":         "it looks up this machine's users and processes",
 	"fuse/internal/signals":          "it reads the signals of real processes",
 	"fuse/internal/interrupt":        "it watches the signals of real processes",

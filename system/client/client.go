@@ -26,9 +26,6 @@ const (
 	DefaultReadBufferBytes = session.DefaultReadBufferBytes
 )
 
-// DefaultListPageEntries is the number of entries that List fetches at a time.
-const DefaultListPageEntries = blockio.ListPageEntries
-
 // Config configures a Client. Only Masters is required; zero values select the defaults.
 type Config struct {
 	// Masters lists the masters' addresses as "host:port". One live master is enough.

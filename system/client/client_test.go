@@ -449,7 +449,7 @@ func TestListPages(t *testing.T) { testenv.Virtual(t, testListPages) }
 
 func testListPages(t *testing.T) {
 	c := newCluster(t, 0)
-	const files = 2*client.DefaultListPageEntries + 10
+	const files = 2010 // three pages
 	var wg sync.WaitGroup
 	for i := range 64 {
 		wg.Go(func() {

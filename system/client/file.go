@@ -14,7 +14,8 @@ import (
 // File is an open file. All its reads return data of a single version.
 //
 // If that version is replaced before any data was read, the File switches to the new one once.
-// Later, reads of data that is no longer available return Stale. A failed read may be retried.
+// Later, reads of data that is no longer available return Stale. That includes uncached data of a
+// file that was renamed. A failed read may be retried.
 //
 // A File is safe for concurrent use. Read, Seek and WriteTo share a position and run one at a time.
 type File struct{ f *blockio.File }

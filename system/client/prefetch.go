@@ -9,7 +9,7 @@ import (
 )
 
 // statsAtOnce is the number of names that Prefetch looks up concurrently.
-const statsAtOnce = 256
+var statsAtOnce = host.NewLimit("client.statsAtOnce", 256, 1)
 
 // PlanID identifies an order that Prefetch has announced.
 type PlanID uint64
@@ -33,7 +33,7 @@ func (c *Client) Prefetch(ctx context.Context, names iter.Seq[string]) (PlanID, 
 		var batch []string
 		for name := range names {
 			batch = append(batch, name)
-			if len(batch) == statsAtOnce {
+			if len(batch) == statsAtOnce.On(c.p.Data.Conn.Host) {
 				if !c.yieldReadable(ctx, batch, yield) {
 					return
 				}

@@ -228,7 +228,8 @@ func TestFailureBeyondReplayBuffer(t *testing.T) {
 
 func testFailureBeyondReplayBuffer(t *testing.T) {
 	c := newCluster(t, 2)
-	const size = blockio.MaxReplayBytesPerUpload + 4<<20
+	size := blockio.MaxReplayBytesPerUpload.Default + 4<<20
+
 	for _, w := range c.workers {
 		w.with(func() {
 			written := 0
@@ -237,7 +238,7 @@ func testFailureBeyondReplayBuffer(t *testing.T) {
 					return nil
 				}
 				written++
-				if written > blockio.MaxReplayBytesPerUpload/dfs.PageSizeBytes+2 {
+				if written > blockio.MaxReplayBytesPerUpload.Default/dfs.PageSizeBytes+2 {
 					return errDying(w)
 				}
 				return nil
@@ -263,8 +264,8 @@ func testFailureBeyondReplayBuffer(t *testing.T) {
 	if !strings.Contains(err.Error(), "write the file again") {
 		t.Errorf("error %v does not suggest a remedy", err)
 	}
-	if most == 0 || most > blockio.MaxReplayBytesPerUpload {
-		t.Errorf("peak buffered bytes = %d, want 1 to %d", most, blockio.MaxReplayBytesPerUpload)
+	if most == 0 || int(most) > blockio.MaxReplayBytesPerUpload.Default {
+		t.Errorf("peak buffered bytes = %d, want 1 to %d", most, blockio.MaxReplayBytesPerUpload.Default)
 	}
 	if again := w.Close(); again == nil || again.Error() != err.Error() {
 		t.Errorf("first error = %v, but the next Close returned %v", err, again)

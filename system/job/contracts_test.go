@@ -380,13 +380,13 @@ func TestRangesLeaveNoGap(t *testing.T) {
 		slices.SortFunc(listed, Compare)
 		var tasks []*proto.JobTask
 		next := &proto.JobRange{}
-		for l, i := NewListing(next), 0; i < len(listed); i++ {
+		for l, i := NewListing(nil, next), 0; i < len(listed); i++ {
 			enough := l.Add(&dfs.FileStatus{Path: listed[i], Type: dfs.TypeFile, Length: int64(rng.IntN(TaskBytes))})
 			if enough || rng.IntN(20) == 0 || i == len(listed)-1 { // A listing can also end by timeout.
 				var found []*proto.JobTask
 				found, next = l.Found()
 				tasks = append(tasks, found...)
-				l = NewListing(next)
+				l = NewListing(nil, next)
 			}
 		}
 

@@ -246,7 +246,7 @@ func TestManyExecutorsLost(t *testing.T) {
 // TestListingOfLongPaths checks that a listing's tasks fit into one journal entry even with long
 // paths.
 func TestListingOfLongPaths(t *testing.T) {
-	l := NewListing(&proto.JobRange{})
+	l := NewListing(nil, &proto.JobRange{})
 	long, added := "/"+strings.Repeat("x", 8000), 0
 	for enough := false; !enough; added++ {
 		enough = l.Add(&dfs.FileStatus{Path: dfs.Path(long + fmt.Sprint(added)), Type: dfs.TypeFile, Length: TaskBytes})

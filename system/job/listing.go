@@ -2,6 +2,7 @@ package job
 
 import (
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -9,16 +10,21 @@ import (
 // task is large enough to amortize the cost of leasing it, and small enough to repeat cheaply if
 // its executor dies.
 const (
-	TaskFiles    = 1000
 	TaskBytes    = 256 << 20 // A larger file gets a task of its own.
-	ListingTasks = 64
 	listingBytes = 256 << 10 // total length of the paths in a listing's tasks
 )
+
+// ListingTasks is the number of tasks at which a listing is full.
+var ListingTasks = host.NewLimit("job.ListingTasks", 64, 1)
+
+// TaskFiles is the number of entries at which a task is complete.
+var TaskFiles = host.NewLimit("job.TaskFiles", 1000, 1)
 
 // Listing groups the entries of a directory walk into tasks, each of which covers a range of paths.
 // Each range starts right after the previous range, so a file that is later created between two
 // listed files is still processed.
 type Listing struct {
+	h     host.Host
 	next  *proto.JobRange // the end of the last complete task
 	tasks []*proto.JobTask
 	open  *proto.JobTask // the task being filled, or nil
@@ -27,8 +33,8 @@ type Listing struct {
 }
 
 // NewListing returns a listing that continues at from.
-func NewListing(from *proto.JobRange) *Listing {
-	return &Listing{next: &proto.JobRange{Root: from.GetRoot(), After: from.GetAfter()}}
+func NewListing(h host.Host, from *proto.JobRange) *Listing {
+	return &Listing{h: h, next: &proto.JobRange{Root: from.GetRoot(), After: from.GetAfter()}}
 }
 
 // Add adds the next entry of the walk. It reports whether the listing is full, in which case the
@@ -45,10 +51,10 @@ func (l *Listing) Add(s *dfs.FileStatus) (enough bool) {
 		l.open.Files++
 		l.open.Bytes += s.Length
 	}
-	if l.items >= TaskFiles || l.open.Bytes >= TaskBytes {
+	if l.items >= TaskFiles.On(l.h) || l.open.Bytes >= TaskBytes {
 		l.Cut()
 	}
-	return len(l.tasks) >= ListingTasks || l.bytes >= listingBytes
+	return len(l.tasks) >= ListingTasks.On(l.h) || l.bytes >= listingBytes
 }
 
 // Cut completes the current task.

@@ -112,14 +112,14 @@ func TestCheck(t *testing.T) {
 // TestListing checks that the tasks made from a directory walk are bounded in files and bytes,
 // cover contiguous ranges, and never span two of the job's starting paths.
 func TestListing(t *testing.T) {
-	l := NewListing(&proto.JobRange{After: "/before"})
+	l := NewListing(nil, &proto.JobRange{After: "/before"})
 	add := func(path dfs.Path, typ dfs.FileType, length int64) bool {
 		return l.Add(&dfs.FileStatus{Path: path, Type: typ, Length: length})
 	}
 	add("/d", dfs.TypeDirectory, 0)
 	add("/d/large", dfs.TypeFile, TaskBytes+1)
 
-	for i := range TaskFiles + 1 {
+	for i := range TaskFiles.Default + 1 {
 		add(dfs.Path("/e").Join(string(rune('a'+i))), dfs.TypeFile, 1)
 	}
 
@@ -140,12 +140,12 @@ func TestListing(t *testing.T) {
 		after = task.Range.Last
 	}
 
-	if !slices.Equal(files, []int64{1, TaskFiles, 1, 1}) || next.Root != 1 || next.After != "/x" {
+	if !slices.Equal(files, []int64{1, int64(TaskFiles.Default), 1, 1}) || next.Root != 1 || next.After != "/x" {
 		t.Errorf("files per task = %v, next range = %v", files, next)
 	}
 
 	for i := 0; !add(dfs.Path("/x").Join(string(rune('a'+i))), dfs.TypeFile, TaskBytes); i++ {
-		if i > ListingTasks {
+		if i > ListingTasks.Default {
 			t.Fatal("Add never reported that the listing is full")
 		}
 	}

@@ -2078,8 +2078,9 @@ type CommitRequest struct {
 	// The condition: the store has nothing at file.ufs_path, or an object with this fingerprint.
 	IfAbsent      bool   `protobuf:"varint,9,opt,name=if_absent,json=ifAbsent,proto3" json:"if_absent,omitempty"`
 	IfFingerprint string `protobuf:"bytes,10,opt,name=if_fingerprint,json=ifFingerprint,proto3" json:"if_fingerprint,omitempty"`
-	Contended     bool   `protobuf:"varint,11,opt,name=contended,proto3" json:"contended,omitempty"`                     // see ufs.CommitOptions
-	IfLength      *int64 `protobuf:"varint,12,opt,name=if_length,json=ifLength,proto3,oneof" json:"if_length,omitempty"` // see ufs.Condition.Size
+	Contended     bool   `protobuf:"varint,11,opt,name=contended,proto3" json:"contended,omitempty"`                       // see ufs.CommitOptions
+	IfLength      *int64 `protobuf:"varint,12,opt,name=if_length,json=ifLength,proto3,oneof" json:"if_length,omitempty"`   // see ufs.Condition.Size
+	AtMostOnce    bool   `protobuf:"varint,13,opt,name=at_most_once,json=atMostOnce,proto3" json:"at_most_once,omitempty"` // see ufs.CommitOptions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2189,6 +2190,13 @@ func (x *CommitRequest) GetIfLength() int64 {
 		return *x.IfLength
 	}
 	return 0
+}
+
+func (x *CommitRequest) GetAtMostOnce() bool {
+	if x != nil {
+		return x.AtMostOnce
+	}
+	return false
 }
 
 type CommitResponse struct {
@@ -4089,7 +4097,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\rWriteResponse\x12\x16\n" +
 	"\x06length\x18\x01 \x01(\x03R\x06length\x12\x16\n" +
 	"\x06blocks\x18\x03 \x03(\rR\x06blocks\x12\x1a\n" +
-	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xd8\x02\n" +
+	"\bprepared\x18\x05 \x01(\x06R\bprepared\"\xfa\x02\n" +
 	"\rCommitRequest\x12\x1a\n" +
 	"\bprepared\x18\x01 \x01(\x06R\bprepared\x12'\n" +
 	"\x04file\x18\x02 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
@@ -4102,7 +4110,9 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x0eif_fingerprint\x18\n" +
 	" \x01(\tR\rifFingerprint\x12\x1c\n" +
 	"\tcontended\x18\v \x01(\bR\tcontended\x12 \n" +
-	"\tif_length\x18\f \x01(\x03H\x00R\bifLength\x88\x01\x01B\f\n" +
+	"\tif_length\x18\f \x01(\x03H\x00R\bifLength\x88\x01\x01\x12 \n" +
+	"\fat_most_once\x18\r \x01(\bR\n" +
+	"atMostOnceB\f\n" +
 	"\n" +
 	"_if_length\"\xee\x01\n" +
 	"\x0eCommitResponse\x126\n" +

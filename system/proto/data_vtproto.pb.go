@@ -1826,6 +1826,16 @@ func (m *CommitRequest) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.AtMostOnce {
+		i--
+		if m.AtMostOnce {
+			dAtA[i] = 1
+		} else {
+			dAtA[i] = 0
+		}
+		i--
+		dAtA[i] = 0x68
+	}
 	if m.IfLength != nil {
 		i = protohelpers.EncodeVarint(dAtA, i, uint64(*m.IfLength))
 		i--
@@ -4274,6 +4284,9 @@ func (m *CommitRequest) SizeVT() (n int) {
 	}
 	if m.IfLength != nil {
 		n += 1 + protohelpers.SizeOfVarint(uint64(*m.IfLength))
+	}
+	if m.AtMostOnce {
+		n += 2
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9508,6 +9521,26 @@ func (m *CommitRequest) UnmarshalVT(dAtA []byte) error {
 				}
 			}
 			m.IfLength = &v
+		case 13:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field AtMostOnce", wireType)
+			}
+			var v int
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				v |= int(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
+			m.AtMostOnce = bool(v != 0)
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

@@ -328,7 +328,8 @@ func TestSplitFiles(t *testing.T) {
 	}
 
 	big := []blockstore.CachedFile{
-		{File: dfs.FileVersion{Inode: 1, Version: 2}, Blocks: make([]uint32, 2*batchBlocks+1), Unpersisted: true},
+		{File: dfs.FileVersion{Inode: 1, Version: 2}, Blocks: make([]uint32, 2*batchBlocks.Default+1),
+			Unpersisted: true},
 		{File: dfs.FileVersion{Inode: 3}, Blocks: make([]uint32, 1)},
 	}
 	sizes := ""
@@ -336,7 +337,7 @@ func TestSplitFiles(t *testing.T) {
 		sizes += fmt.Sprintf("%d:%d%v ", f.Inode, len(f.Blocks), f.Unpersisted)
 	}
 
-	if want := fmt.Sprintf("1:%dtrue 1:%dtrue 1:1true 3:1false ", batchBlocks, batchBlocks); sizes != want {
+	if want := fmt.Sprintf("1:%[1]dtrue 1:%[1]dtrue 1:1true 3:1false ", batchBlocks.Default); sizes != want {
 		t.Errorf("%s, want %s", sizes, want)
 	}
 }
@@ -477,12 +478,12 @@ func TestLargePersistResults(t *testing.T) { testenv.Virtual(t, testLargePersist
 func testLargePersistResults(t *testing.T) {
 	p := newPersister(&Worker{h: host.NewReal(), c: Config{PersistConcurrency: 1}})
 	large := &proto.WorkerCommand{Properties: make([]byte, dfs.MaxPropertiesBytes)}
-	for range maxResults {
+	for range maxResults.Default {
 		p.report(large, 1, nil)
 	}
 
-	for taken := 0; taken < maxResults; {
-		request := &proto.HeartbeatRequest{Persisted: p.takeResults(maxResults)}
+	for taken := 0; taken < maxResults.Default; {
+		request := &proto.HeartbeatRequest{Persisted: p.takeResults(maxResults.Default)}
 		if len(request.Persisted) == 0 || request.SizeVT() > host.MaxMessageBytes {
 			t.Fatalf("a heartbeat has %d results in %d bytes", len(request.Persisted), request.SizeVT())
 		}

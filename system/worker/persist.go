@@ -60,7 +60,7 @@ func (p *persister) start(c *proto.WorkerCommand) {
 	id := dfs.FileVersion{Inode: dfs.InodeID(c.Inode), Version: c.Version}
 	p.mu.Lock()
 	again := p.running[id]
-	full := p.queued[c.MountId] >= buggifyRejectPersist.Bound(p.w.h, maxPersistQueue, 0)
+	full := p.queued[c.MountId] >= maxPersistQueue || buggifyRejectPersist.Taken(p.w.h)
 	if !again && !full {
 		p.running[id] = true
 		p.queued[c.MountId]++

@@ -15,19 +15,20 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-var (
-	probeReregister    = host.NewProbe("a worker is asked to register again")
-	buggifySmallReport = host.NewBuggify("a report of blocks has one")
-)
+var probeReregister = host.NewProbe("a worker is asked to register again")
 
 // Limits on block reports and heartbeats.
 const (
-	batchBlocks       = 10_000 // blocks per message
 	registerTimeout   = 5 * time.Minute
-	maxResults        = 1000 // persist results per heartbeat
 	maxPendingResults = 10_000
 	maxAccessed       = 4096 // file accesses per heartbeat
 )
+
+// maxResults limits the persist results in one heartbeat.
+var maxResults = host.NewLimit("worker.maxResults", 1000, 4)
+
+// batchBlocks is the number of blocks in one message.
+var batchBlocks = host.NewLimit("worker.batchBlocks", 10_000, 8)
 
 // reportBackoff is the pause after a report has reached no master. It starts long, because
 // thousands of workers fail together, and masters hold a report during an election.
@@ -179,7 +180,7 @@ func (w *Worker) registerAt(ctx context.Context, address string, stub proto.Bloc
 	// The master checks the pins of partly cached files too.
 	for from, more := (dfs.FileVersion{}), true; more; {
 		var batch []blockstore.CachedFile
-		batch, from, more = w.store.ListPartial(from, batchBlocks)
+		batch, from, more = w.store.ListPartial(from, batchBlocks.On(w.h))
 		if _, err := send(batch, false); err != nil {
 			return 0, err
 		}
@@ -187,7 +188,7 @@ func (w *Worker) registerAt(ctx context.Context, address string, stub proto.Bloc
 
 	var cursor blockstore.Cursor
 	for {
-		batch, next, more := w.inventory.ListBlocks(cursor, buggifySmallReport.Bound(w.h, batchBlocks, 1))
+		batch, next, more := w.inventory.ListBlocks(cursor, batchBlocks.On(w.h))
 		response, err := send(batch, !more)
 		if err != nil {
 			return 0, err
@@ -247,7 +248,7 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	}
 
 	if len(unsent.results) == 0 {
-		unsent.results = w.persist.takeResults(maxResults)
+		unsent.results = w.persist.takeResults(maxResults.On(w.h))
 	}
 
 	request := &proto.HeartbeatRequest{
@@ -266,8 +267,8 @@ func (w *Worker) heartbeat(lease uint64, unsent *pendingReport) (uint64, error) 
 	request.Shares, request.SharesVersion = w.store.Shares()
 	request.Accessed, request.AccessesLost = w.data.Accesses().Next(maxAccessed)
 	var restAdded, restRemoved []*proto.CachedFile
-	request.Removed, restRemoved = splitFiles(unsent.removed, buggifySmallReport.Bound(w.h, batchBlocks, 1))
-	request.Added, restAdded = splitFiles(unsent.added, buggifySmallReport.Bound(w.h, batchBlocks, 1))
+	request.Removed, restRemoved = splitFiles(unsent.removed, batchBlocks.On(w.h))
+	request.Added, restAdded = splitFiles(unsent.added, batchBlocks.On(w.h))
 	request.WritesStopped = unsent.writesStopped && len(restAdded) == 0
 	response, err := w.masters.heartbeat(w.ctx, request)
 	if err != nil {
@@ -326,7 +327,7 @@ func filesToProto(held []blockstore.CachedFile) []*proto.CachedFile {
 		}
 
 		for blocks := f.Blocks; len(blocks) > 0; {
-			n := min(len(blocks), batchBlocks)
+			n := min(len(blocks), batchBlocks.Default)
 			files = append(files, &proto.CachedFile{
 				Inode: uint64(f.File.Inode), Version: f.File.Version, Blocks: blocks[:n], Unpersisted: f.Unpersisted,
 				Pinned: f.Pinned,

@@ -42,6 +42,29 @@ func (c *Client) GrantRemaining(status *dfs.FileStatus) time.Duration {
 	return parts.Of(c.client).Snapshots.Remaining(c.view, status)
 }
 
+// Entries is like client.Client.List with WithResumeAfter, for a caller that takes one entry at a
+// time. next returns nil at the end. It needs no closing.
+func (c *Client) Entries(ctx context.Context, dir dfs.Path, after string) (next func() (*dfs.FileStatus, error)) {
+	o := blockio.Options{StartAfter: after, Resumed: true}
+	var page []*dfs.FileStatus
+	more := true
+
+	return func() (s *dfs.FileStatus, err error) {
+		for len(page) == 0 && more {
+			page, after, err = c.data.ListPage(ctx, dir, after, &o)
+			if err != nil {
+				return nil, err
+			}
+			more = after != ""
+		}
+
+		if len(page) > 0 {
+			s, page = page[0], page[1:]
+		}
+		return s, nil
+	}
+}
+
 // Scope is what an invalidation of a path covers.
 type Scope = metacache.Scope
 

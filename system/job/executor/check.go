@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/jobclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
 	"github.com/forebay/forebay/system/proto"
 )
@@ -25,12 +26,13 @@ import (
 var noSync = client.WithoutSync
 
 const (
-	// suspectsAtOnce is how many apparent differences are collected before they are rechecked.
-	suspectsAtOnce = 1000
 	// suspectPause is the wait before rechecking. It exceeds the usual delay between a change in
 	// the under store and its journal entry.
 	suspectPause = 2 * time.Second
 )
+
+// suspectsAtOnce is how many apparent differences are collected before they are rechecked.
+var suspectsAtOnce = host.NewLimit("executor.suspectsAtOnce", 1000, 1)
 
 // check compares a directory's entries with the under store. For a file, it compares the cached
 // bytes if the job has Data set. A file's metadata is normally compared as part of its directory,
@@ -182,7 +184,7 @@ func (t *attempt) compareDirectory(ctx context.Context, dir *dfs.FileStatus, f *
 		}
 
 		suspects = append(suspects, s)
-		if len(suspects) < suspectsAtOnce {
+		if len(suspects) < suspectsAtOnce.On(t.h) {
 			return nil
 		}
 

@@ -23,9 +23,10 @@ const (
 	// unfinishedMode is the mode of a new directory until it has its source's permissions. The
 	// sticky bit has no effect with it, and tells other attempts that they may finish the work.
 	unfinishedMode = modeSticky | 0o700
-	// maxCounterparts is the number of remembered counterparts at which an attempt forgets all.
-	maxCounterparts = 4096
 )
+
+// maxCounterparts is the number of remembered counterparts at which an attempt forgets all.
+var maxCounterparts = host.NewLimit("executor.maxCounterparts", 4096, 1)
 
 // counterpart is a directory, and the directory that receives its files.
 type counterpart struct{ source, target *dfs.FileStatus }
@@ -41,7 +42,7 @@ func (t *attempt) counterpartOnce(
 	ctx context.Context, dir dfs.Path, prepare func() (counterpart, error),
 ) (counterpart, error) {
 	t.mu.Lock()
-	if t.counterparts == nil || len(t.counterparts) >= maxCounterparts {
+	if t.counterparts == nil || len(t.counterparts) >= maxCounterparts.On(t.h) {
 		t.counterparts = map[dfs.Path]*sharedCounterpart{}
 	}
 	if t.counterparts[dir] == nil {

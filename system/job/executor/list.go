@@ -33,7 +33,7 @@ func (t *attempt) list(ctx context.Context, r *proto.ReportTaskRequest) error {
 	}
 
 	r.Began = t.task.Range
-	l := job.NewListing(t.task.Range)
+	l := job.NewListing(t.h, t.task.Range)
 	after := dfs.Path(t.task.Range.After)
 	until := t.h.Now().Add(listingTime)
 	if t.task.Range.Root == 0 && after == "" {

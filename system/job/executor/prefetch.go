@@ -12,10 +12,10 @@ import (
 
 // Listing directories one at a time is bound by the under store's latency, and is slower than
 // loading their files. A walk therefore syncs the upcoming directories concurrently.
-const (
-	prefetchDirectories = 8   // directories in flight per level
-	prefetchEntries     = 256 // entries scanned to find them
-)
+const prefetchDirectories = 8 // directories in flight per level
+
+// prefetchEntries limits the entries that are scanned to find those directories.
+var prefetchEntries = host.NewLimit("executor.prefetchEntries", 256, 1)
 
 // prefetcher syncs directories before the walk reaches them. Only the walk's goroutine may call it.
 // A nil prefetcher does nothing.
@@ -75,7 +75,7 @@ func (a *prefetcher) through(w *walk, entries iter.Seq2[*dfs.FileStatus, error])
 			}
 
 			if !pass(func() bool {
-				return directories == 0 || directories >= prefetchDirectories || len(held) >= prefetchEntries
+				return directories == 0 || directories >= prefetchDirectories || len(held) >= prefetchEntries.On(a.h)
 			}) {
 				return
 			}

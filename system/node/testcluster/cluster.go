@@ -17,6 +17,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"time"
 
 	"go.yaml.in/yaml/v3"
@@ -59,14 +60,18 @@ type Config struct {
 	// JournalProxy, if not nil, returns the address at which other masters reach a master's
 	// journal. Tests use it to insert a proxy that drops or delays messages.
 	JournalProxy func(master, journal string) (address string, err error)
+	// RPCProxy is like JournalProxy, for the RPC address of a master or worker.
+	RPCProxy func(node, listen string) (address string, err error)
 }
 
 // Cluster is a set of processes. Its methods are safe for concurrent use, except for Join, Mount
 // and Gateway.
 type Cluster struct {
-	cfg   Config
-	h     host.Host
-	ca    *pki.CA // nil without TLS
+	cfg Config
+	h   host.Host
+	ca  *pki.CA // nil without TLS
+
+	mu    sync.Mutex // lets Nodes run while a node is added
 	nodes []*Node
 }
 
@@ -118,16 +123,20 @@ func freePorts(n int) ([]string, error) {
 func (c *Cluster) configure(ports []string) error {
 	var peers, masters, journals []string
 	for i := range c.cfg.Masters {
-		journal := ports[2*i+1]
-		if c.cfg.JournalProxy != nil {
-			var err error
-			journal, err = c.cfg.JournalProxy(fmt.Sprintf("m%d", i+1), journal)
-			if err != nil {
-				return err
-			}
+		name := fmt.Sprintf("m%d", i+1)
+		journal, err := behind(c.cfg.JournalProxy, name, ports[2*i+1])
+		if err != nil {
+			return err
 		}
-		masters, journals = append(masters, ports[2*i]), append(journals, journal)
-		peers = append(peers, fmt.Sprintf("m%d=%s/%s", i+1, journal, ports[2*i]))
+
+		address, err := behind(c.cfg.RPCProxy, name, ports[2*i])
+		if err != nil {
+			return err
+		}
+
+		masters = append(masters, address)
+		journals = append(journals, journal)
+		peers = append(peers, fmt.Sprintf("%s=%s/%s", name, journal, address))
 	}
 
 	for i := range c.cfg.Masters {
@@ -136,6 +145,7 @@ func (c *Cluster) configure(ports []string) error {
 			return err
 		}
 		c.nodes[i].Journal = journals[i]
+		c.nodes[i].advertised = masters[i]
 	}
 
 	for i := range c.cfg.Workers {
@@ -150,15 +160,31 @@ func (c *Cluster) configure(ports []string) error {
 				fmt.Sprint("127.0.0.", i+2), 1)
 		}
 
-		err := c.add(name, "worker", ports[2*c.cfg.Masters+i], map[string]any{"worker": map[string]any{
-			"address": ports[2*c.cfg.Masters+i], "http": map[string]any{"address": ""}, "masters": masters, "dir": dir,
+		listen := ports[2*c.cfg.Masters+i]
+		advertised, err := behind(c.cfg.RPCProxy, name, listen)
+		if err != nil {
+			return err
+		}
+
+		err = c.add(name, "worker", listen, map[string]any{"worker": map[string]any{
+			"address": listen, "advertise": advertised, "http": map[string]any{"address": ""},
+			"masters": masters, "dir": dir,
 			"tiers": []any{map[string]any{"name": "SSD", "dir": tier, "capacity": c.cfg.Capacity}},
 		}})
 		if err != nil {
 			return err
 		}
+		c.nodes[len(c.nodes)-1].advertised = advertised
 	}
 	return nil
+}
+
+// behind returns the address at which others reach a listener, which is its own if proxy is nil.
+func behind(proxy func(node, listen string) (string, error), node, listen string) (string, error) {
+	if proxy == nil {
+		return listen, nil
+	}
+	return proxy(node, listen)
 }
 
 // addMaster configures a master. quorum holds additional configuration keys: "peers" to bootstrap a
@@ -195,7 +221,7 @@ func (c *Cluster) Join() (*Node, error) {
 
 // add creates a node and writes its configuration file with mode 0600.
 func (c *Cluster) add(name, role, address string, config map[string]any) error {
-	n := &Node{Name: name, Role: role, Address: address, cluster: c,
+	n := &Node{Name: name, Role: role, Address: address, advertised: address, cluster: c,
 		config: filepath.Join(c.cfg.Dir, name+".yaml"), log: filepath.Join(c.cfg.Dir, name+".log")}
 	if c.cfg.Metrics {
 		ports, err := freePorts(1)
@@ -215,12 +241,21 @@ func (c *Cluster) add(name, role, address string, config map[string]any) error {
 		return err
 	}
 
-	c.nodes = append(c.nodes, n)
+	c.register(n)
 	return os.WriteFile(n.config, text, 0o600)
+}
+
+func (c *Cluster) register(n *Node) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.nodes = append(c.nodes, n)
 }
 
 // Nodes returns the nodes with the given role, or all nodes if role is empty.
 func (c *Cluster) Nodes(role string) []*Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
 	var out []*Node
 	for _, n := range c.nodes {
 		if role == "" || n.Role == role {
@@ -230,11 +265,11 @@ func (c *Cluster) Nodes(role string) []*Node {
 	return out
 }
 
-// Masters returns the addresses of all masters, running or not.
+// Masters returns the advertised addresses of all masters, running or not.
 func (c *Cluster) Masters() []string {
 	var out []string
 	for _, n := range c.Nodes("master") {
-		out = append(out, n.Address)
+		out = append(out, n.advertised)
 	}
 	return out
 }
@@ -358,7 +393,7 @@ func (c *Cluster) isReady(ctx context.Context) bool {
 	}
 
 	for _, n := range c.Nodes("worker") {
-		if n.Running() && !registered[n.Address] {
+		if n.Running() && !registered[n.advertised] {
 			return false
 		}
 	}

@@ -35,7 +35,7 @@ func (c *Cluster) Gateway(ctx context.Context, name string, settings ...string) 
 		return nil, err
 	}
 
-	c.nodes = append(c.nodes, n)
+	c.register(n)
 	g := &Gateway{n, ports[0], ports[1]}
 	return g, g.Ready(ctx)
 }

@@ -44,7 +44,7 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 		return nil, err
 	}
 
-	c.nodes = append(c.nodes, n)
+	c.register(n)
 	for !n.mounted() {
 		if n.exited() {
 			return nil, fmt.Errorf("%s exited unexpectedly; its log:\n%s", name, n.Log(20))
@@ -53,6 +53,8 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Node
 			return nil, fmt.Errorf("%s does not serve: %w; its log:\n%s", name, err, n.Log(20))
 		}
 	}
+
+	n.daemon, _ = n.DaemonPID() // A mount without a supervisor has no child.
 	return n, nil
 }
 
@@ -67,6 +69,36 @@ func (n *Node) DaemonPID() (pid int, err error) {
 		}
 	}
 	return 0, errors.Join(fmt.Errorf("%s has started no process", n.Name), err)
+}
+
+// CheckDaemon returns an error if the FUSE daemon of a mount with a supervisor has died, other than
+// by KillDaemon. The supervisor would hide that.
+func (n *Node) CheckDaemon() error {
+	if pid, err := n.DaemonPID(); err != nil || pid != n.daemon {
+		return fmt.Errorf("the FUSE daemon of %s has died; its log:\n%s", n.Name, n.Log(20))
+	}
+	return nil
+}
+
+// KillDaemon sends SIGKILL to the FUSE daemon of a mount, and waits until the supervisor has
+// started another. It must not be called concurrently with itself or CheckDaemon.
+func (n *Node) KillDaemon(ctx context.Context) error {
+	if err := n.CheckDaemon(); err != nil {
+		return err
+	}
+	if err := unix.Kill(n.daemon, unix.SIGKILL); err != nil {
+		return fmt.Errorf("kill the FUSE daemon of %s: %w", n.Name, err)
+	}
+
+	for {
+		if pid, err := n.DaemonPID(); err == nil && pid != n.daemon {
+			n.daemon = pid
+			return nil
+		}
+		if err := n.cluster.h.Sleep(ctx, 20*time.Millisecond); err != nil {
+			return fmt.Errorf("%s has no new FUSE daemon: %w; its log:\n%s", n.Name, err, n.Log(20))
+		}
+	}
 }
 
 // Point returns the mount point.

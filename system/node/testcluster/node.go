@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -23,6 +24,11 @@ type Node struct {
 	log     string
 	cluster *Cluster
 	args    []string // command line; if nil, derived from Role and config
+
+	advertised string // the RPC address that other processes dial; see Config.RPCProxy
+	daemon     int    // the PID of a mount's FUSE daemon, if the mount has a supervisor
+	// processID is not guarded by mu, because a proxy needs it while the process starts or stops.
+	processID atomic.Int64
 
 	mu  sync.Mutex
 	cmd *exec.Cmd // nil before Start and after Kill or Stop, but not after an unexpected exit
@@ -75,6 +81,7 @@ func (n *Node) Start() error {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}
 
+	n.processID.Store(int64(cmd.Process.Pid))
 	n.cmd, n.done = cmd, make(chan struct{})
 	go func(done chan struct{}) {
 		_ = cmd.Wait() // The log has the reason.
@@ -112,14 +119,7 @@ func (n *Node) signal(sig syscall.Signal) {
 }
 
 // PID returns the process ID, or 0 if there is no process.
-func (n *Node) PID() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.cmd == nil {
-		return 0
-	}
-	return n.cmd.Process.Pid
-}
+func (n *Node) PID() int { return int(n.processID.Load()) }
 
 // terminate sends a signal and reaps the process. It kills a process that is still running after 20
 // s, so that a hang at shutdown does not hang the test.
@@ -139,6 +139,7 @@ func (n *Node) terminate(sig syscall.Signal) {
 		<-n.done
 	}
 	n.cmd = nil
+	n.processID.Store(0)
 }
 
 // Running reports whether the process is running.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
@@ -48,11 +49,14 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-func (c *Config) setDefaults() {
+// defaultOpenFiles is the default of Config.MaxOpenFiles.
+var defaultOpenFiles = host.NewLimit("blockstore.defaultOpenFiles", 1024, 1)
+
+func (c *Config) setDefaults(h host.Host) {
 	setDefault(&c.PackBelowBytes, dfs.PageSizeBytes)
 	c.PackBelowBytes = min(c.PackBelowBytes, dfs.PageSizeBytes)
 	setDefault(&c.EagerIndexBytes, 64<<20)
-	setDefault(&c.MaxOpenFiles, 1024)
+	setDefault(&c.MaxOpenFiles, defaultOpenFiles.On(h))
 	setDefault(&c.WriteWait, 5*time.Second)
 	setDefault(&c.FillWait, 100*time.Millisecond)
 	setDefault(&c.DemoteBytesPerSecond, 256<<20)

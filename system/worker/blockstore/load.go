@@ -211,7 +211,7 @@ func (s *Store) loadSegment(seg *segment) bool {
 
 	unlisted := seg.records.size
 	punchable := int64(0)
-	for batch := range slices.Chunk(index.Entries, shareBatch) {
+	for batch := range slices.Chunk(index.Entries, shareBatch.On(s.h)) {
 		ix.mu.Lock()
 		for _, e := range batch {
 			unlisted -= ix.loadEntry(seg, e, index.Origins[e.Origin])

@@ -498,13 +498,13 @@ func TestPackedVersionsAreBounded(t *testing.T) { testenv.Virtual(t, testPackedV
 func testPackedVersionsAreBounded(t *testing.T) {
 	r := newPackRig(t, 16<<20).restart()
 	ref := r.ref(0)
-	for range 3 * maxPackedVersions {
+	for range 3 * maxPackedVersions.Default {
 		ref.File.Version++
 		r.Fill(t.Context(), ref, 0, r.content(0))
 	}
 
-	ref.File.Version -= maxPackedVersions - 1
-	if r.NumBlocks() != maxPackedVersions || !r.Has(ref, 0) {
+	ref.File.Version -= uint64(maxPackedVersions.Default - 1)
+	if r.NumBlocks() != maxPackedVersions.Default || !r.Has(ref, 0) {
 		t.Errorf("%d versions are cached, or not the last ones", r.NumBlocks())
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/packed"
 	"github.com/forebay/forebay/system/worker/eviction"
 	"github.com/forebay/forebay/system/worker/internal/slots"
@@ -15,7 +16,7 @@ import (
 // that change a file queue a write to its segment's index, which diskIO.flushSegments performs.
 
 // maxPackedVersions limits the packed versions of one inode, because a lookup visits them all.
-const maxPackedVersions = 64
+var maxPackedVersions = host.NewLimit("blockstore.maxPackedVersions", 64, 2)
 
 // packedIndex is what the entries of packed files refer to.
 type packedIndex struct {
@@ -170,7 +171,7 @@ func (ix *memIndex) recordPacked(p *packedFile, added bool) {
 
 // limitVersions makes room for another packed version of an inode, at the cost of the oldest.
 func (ix *memIndex) limitVersions(inode dfs.InodeID) {
-	if versions := ix.packedVersions(inode, 0); len(versions) >= maxPackedVersions {
+	if versions := ix.packedVersions(inode, 0); len(versions) >= maxPackedVersions.On(ix.h) {
 		oldest := slices.MinFunc(versions, func(a, b packedFile) int {
 			return cmp.Or(cmp.Compare(a.flags.class(), b.flags.class()), cmp.Compare(a.version, b.version))
 		})

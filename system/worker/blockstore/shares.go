@@ -8,6 +8,7 @@ import (
 	"unique"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/worker/eviction"
 	"github.com/forebay/forebay/system/worker/internal/slots"
@@ -299,12 +300,12 @@ func (ix *memIndex) assign(f *file, to *share) {
 
 // shareBatch is the number of files or blocks that the evictor handles in one step of applying
 // changed shares.
-const shareBatch = 256
+var shareBatch = host.NewLimit("blockstore.shareBatch", 256, 2)
 
 // reassignFiles applies a new share table to the cached files. It releases mu between batches, and
 // lets the evictor do its other work after shareBatch of them.
 func (m *spaceManager) reassignFiles() {
-	for range shareBatch {
+	for range shareBatch.On(m.h) {
 		more := m.index.reassignBatch()
 		m.disk.flushSegments()
 		if !more {
@@ -328,17 +329,17 @@ func (ix *memIndex) reassignBatch() (more bool) {
 		ix.assign(f, set.reassigned(f.share, f.dir.Value()))
 		set.cursor = f.id
 		visited++
-		return visited < shareBatch
+		return visited < shareBatch.On(ix.h)
 	})
 
-	for ; visited < shareBatch && set.packedCursor <= ix.entries.Last(); visited++ {
+	for ; visited < shareBatch.On(ix.h) && set.packedCursor <= ix.entries.Last(); visited++ {
 		if p, ok := ix.packedAt(set.packedCursor); ok {
 			ix.reassignPacked(&p)
 		}
 		set.packedCursor++
 	}
 
-	if visited < shareBatch {
+	if visited < shareBatch.On(ix.h) {
 		set.reassigning = false
 		set.all = slices.DeleteFunc(set.all, func(sh *share) bool { return !sh.listed && sh.id != unshared })
 	}
@@ -348,7 +349,7 @@ func (ix *memIndex) reassignBatch() (more bool) {
 // takeBatch removes a batch from one of the evictor's queues, and wakes the evictor again if more
 // remain. The caller must hold mu.
 func (m *spaceManager) takeBatch(queue *[]*file) []*file {
-	batch := (*queue)[:min(len(*queue), shareBatch)]
+	batch := (*queue)[:min(len(*queue), shareBatch.On(m.h))]
 	*queue = (*queue)[len(batch):]
 	if len(*queue) > 0 {
 		m.wakeEvictor.TrySend(struct{}{})
@@ -538,7 +539,7 @@ func (m *spaceManager) refreshAllPassthrough() {
 // were moved in. It reports whether all shares are within their maximums.
 func (m *spaceManager) trimShares() (done bool) {
 	ix := m.index
-	for range shareBatch {
+	for range shareBatch.On(m.h) {
 		var key dfs.BlockID
 		found := false
 		done = true

@@ -152,7 +152,7 @@ func newStore(h host.Host, c Config) *Store {
 // Open recovers the contents of the tiers and starts the evictor and the scrubber. A tier with a
 // broken disk is marked as failed; Open fails if all tiers are.
 func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
-	c.setDefaults()
+	c.setDefaults(h)
 	if len(c.Tiers) == 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "open block store", "",
 			"no tiers: configure at least one directory")

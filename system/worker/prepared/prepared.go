@@ -23,7 +23,6 @@ import (
 // length toward maxHeldBytes, but no less than minCostBytes and no more than maxCostBytes, which is
 // the default size of a part. A mount with larger parts can hold as many times more.
 const (
-	maxHeldBytes = 512 << 20
 	minCostBytes = 128 << 10
 	maxCostBytes = 16 << 20
 	// Lifetime is how long a write is kept after the leader has last asked about it. It covers the
@@ -34,9 +33,13 @@ const (
 	evictAfter = 5 * time.Second
 	// replyAfter is how long a call waits for an attempt before it says that it is still running.
 	replyAfter = dfs.CommitLease / 4
-	// maxResults is how many committed writes are remembered, for leaders that missed the reply.
-	maxResults = 1 << 14
 )
+
+// maxHeldBytes limits the total cost of the prepared writes of one mount.
+var maxHeldBytes = host.NewLimit("prepared.maxHeldBytes", 512<<20, maxCostBytes)
+
+// maxResults is how many committed writes are remembered, for leaders that missed the reply.
+var maxResults = host.NewLimit("prepared.maxResults", 1<<14, 2)
 
 // Write is a whole version of a file that was written to Writer.
 type Write struct {
@@ -115,9 +118,10 @@ func (k permit) revoke() {
 
 // NewTable returns an empty table. The caller must close it.
 func NewTable(h host.Host) *Table {
-	t := &Table{h: h, space: overload.NewBulkhead[dfs.MountID](h, maxHeldBytes), held: map[uint64]*entry{}}
+	space := overload.NewBulkhead[dfs.MountID](h, int64(maxHeldBytes.On(h)))
+	t := &Table{h: h, space: space, held: map[uint64]*entry{}}
 	t.ctx, t.cancel = h.WithCancel(context.Background())
-	t.results.Limit = maxResults
+	t.results.Limit = maxResults.On(h)
 	return t
 }
 
@@ -328,7 +332,7 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 	o := ufs.CommitOptions{
 		Path: q.File.UfsPath, Mode: q.Mode, Owner: q.Owner, Group: q.Group,
 		If:        ufs.Condition{Absent: q.IfAbsent, Fingerprint: q.IfFingerprint, Size: q.IfLength},
-		Contended: q.Contended,
+		Contended: q.Contended, AtMostOnce: q.AtMostOnce,
 	}
 	t.h.Go("commit-write", func() {
 		a.stored, a.err = w.Commit(a.ctx, o)

@@ -37,7 +37,7 @@ func TestFullShareSparesOtherMounts(t *testing.T) {
 		}
 
 		other, own := add(1), add(2)
-		for range maxHeldBytes / maxCostBytes {
+		for range maxHeldBytes.Default / maxCostBytes {
 			add(2)
 		}
 		if !own.aborted || other.aborted {

@@ -50,9 +50,10 @@ func (c *Client) Cache(
 	t := newContent(c, s)
 	t.throttle = throttle
 
-	for first := uint32(0); first < s.Blocks() && err == nil; first += locateAtOnce {
+	step := uint32(locateAtOnce.On(c.Conn.Host))
+	for first := uint32(0); first < s.Blocks() && err == nil; first += step {
 		var n int64
-		n, err = t.cacheBlocks(ctx, first, min(locateAtOnce, s.Blocks()-first), max(replicas, 1))
+		n, err = t.cacheBlocks(ctx, first, min(step, s.Blocks()-first), max(replicas, 1))
 		fetched += n
 	}
 	return fetched, dfs.Wrap(err, op, string(s.Path))

@@ -87,10 +87,11 @@ func (c *Client) listUnderStore(
 
 // Holders implements jobclient.Client.Holders.
 func (c *Client) Holders(ctx context.Context, s *dfs.FileStatus) (holders []dfs.WorkerID, err error) {
-	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
+	step := uint32(locateAtOnce.On(c.Conn.Host))
+	for first := uint32(0); first < s.Blocks(); first += step {
 		blocks, err := c.Locate(ctx, &pb.LocateBlocks{
 			Inode: uint64(s.File().Inode), Version: s.File().Version,
-			First: first, Count: min(locateAtOnce, s.Blocks()-first),
+			First: first, Count: min(step, s.Blocks()-first),
 		})
 		if err != nil {
 			return nil, dfs.Wrap(err, "locate", string(s.Path))

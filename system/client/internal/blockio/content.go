@@ -16,12 +16,14 @@ import (
 
 var probeDataLost = host.NewProbe("a read fails with DataLost")
 
-// Limits for finding a block.
-const (
-	maxCandidates  = 4   // workers tried for a persisted block before backing off
-	locateAtOnce   = 256 // blocks per LocateBlocks request
-	maxKnownBlocks = 4096
-)
+// maxCandidates is the number of workers that are tried for a persisted block before backing off.
+const maxCandidates = 4
+
+// maxKnownBlocks is the number of blocks at which a File forgets their locations.
+var maxKnownBlocks = host.NewLimit("blockio.maxKnownBlocks", 4096, 1)
+
+// locateAtOnce is the number of blocks in one LocateBlocks request.
+var locateAtOnce = host.NewLimit("blockio.locateAtOnce", 256, 1)
 
 // content is one version of a file and the known locations of its blocks. All reads of a File share
 // it. It is safe for concurrent use. mu is not held during RPCs, so two readers may look up the
@@ -226,7 +228,7 @@ func (t *content) holdersOf(ctx context.Context, index uint32) (_ []dfs.WorkerID
 		return holders, false, nil
 	}
 
-	count := min(max(t.status.Blocks(), index+1)-index, locateAtOnce)
+	count := min(max(t.status.Blocks(), index+1)-index, uint32(locateAtOnce.On(t.c.Conn.Host)))
 	// Locate by inode rather than by path, because the master then waits for workers that are still
 	// registering their blocks.
 	blocks, err := t.c.Locate(ctx, &pb.LocateBlocks{
@@ -240,7 +242,7 @@ func (t *content) holdersOf(ctx context.Context, index uint32) (_ []dfs.WorkerID
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	if len(t.holders) > maxKnownBlocks {
+	if len(t.holders) > maxKnownBlocks.On(t.c.Conn.Host) {
 		clear(t.holders)
 	}
 

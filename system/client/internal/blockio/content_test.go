@@ -157,17 +157,17 @@ func TestHoldersAreCached(t *testing.T) {
 			if _, _, err := file.holdersOf(context.Background(), i); err != nil {
 				t.Fatal(err)
 			}
-			if len(file.holders) > maxKnownBlocks+locateAtOnce {
+			if len(file.holders) > maxKnownBlocks.Default+locateAtOnce.Default {
 				t.Fatalf("holders of %d blocks are cached, which exceeds the limit", len(file.holders))
 			}
 		}
 
-		if n := len(world.located); n > 10_000/locateAtOnce+4 {
+		if n := len(world.located); n > 10_000/locateAtOnce.Default+4 {
 			t.Errorf("%d LocateBlocks calls for 10,000 blocks, want them batched", n)
 		}
 
 		for _, l := range world.located {
-			if l.Path != "" || l.Inode != 7 || l.Version != 2 || l.Count > locateAtOnce ||
+			if l.Path != "" || l.Inode != 7 || l.Version != 2 || int(l.Count) > locateAtOnce.Default ||
 				l.First+l.Count > 10_000 || l.Count == 0 {
 				t.Fatalf("invalid LocateBlocks request %v", l)
 			}

@@ -6,12 +6,13 @@ import (
 	"iter"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 )
 
 // ListPageEntries is the number of entries that List fetches at a time.
-const ListPageEntries = 1000
+var ListPageEntries = host.NewLimit("blockio.ListPageEntries", 1000, 1)
 
 // List implements client.Client.List.
 func (c *Client) List(ctx context.Context, dir dfs.Path, o Options) iter.Seq2[*dfs.FileStatus, error] {
@@ -48,7 +49,7 @@ func (c *Client) ListPage(
 	ctx context.Context, dir dfs.Path, token string, o *Options,
 ) ([]*dfs.FileStatus, string, error) {
 	list := &pb.ListStatus{
-		Path: string(dir), StartAfter: token, Limit: cmp.Or(o.PageEntries, ListPageEntries),
+		Path: string(dir), StartAfter: token, Limit: cmp.Or(o.PageEntries, int32(ListPageEntries.On(c.Conn.Host))),
 		Locations: o.Locations, Access: o.Access,
 	}
 	list.SyncInterval, list.SyncOverride = o.SyncFields()

@@ -16,13 +16,15 @@ import (
 const (
 	// stripeBytes is the amount of a long read that goes to one replica before the next replica is
 	// used. It fits into a gRPC stream's flow control window.
-	stripeBytes     = 4 << 20
-	workersAtOnce   = 4    // parallel requests per read
-	rangesInRequest = 4096 // ranges per Read request; workers accept up to 10,000
+	stripeBytes   = 4 << 20
+	workersAtOnce = 4 // parallel requests per read
 	// parallelRounds is the number of parallel attempts before ranges are read one by one. The
 	// second attempt avoids the workers that failed in the first.
 	parallelRounds = 2
 )
+
+// rangesInRequest is the number of ranges in one Read request. Workers accept up to 10,000.
+var rangesInRequest = host.NewLimit("blockio.rangesInRequest", 4096, 1)
 
 // Range is a byte range and its buffer.
 type Range struct {
@@ -175,7 +177,7 @@ func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*
 		w := cmp.Or(relay, replicaAt(replicas, p.offset))
 		key := target{w.ID, relay != nil}
 		e := open[key]
-		if e == nil || len(e.pieces) == rangesInRequest {
+		if e == nil || len(e.pieces) == rangesInRequest.On(t.c.Conn.Host) {
 			e = &rangeBatch{worker: w, relayed: key.relayed}
 			open[key], all = e, append(all, e)
 		}

@@ -13,10 +13,12 @@ import (
 
 // Limits of ReadFiles.
 const (
-	filesPerRequest     = 128
 	fileBytesPerRequest = 4 << 20
 	fileRequestsAtOnce  = 8
 )
+
+// filesPerRequest is the number of files in one ReadFiles request.
+var filesPerRequest = host.NewLimit("blockio.filesPerRequest", 128, 1)
 
 // FileData implements client.FileData.
 type FileData struct {
@@ -81,7 +83,7 @@ func (c *Client) batchFiles(
 		}
 
 		b := open[workers[0].Address]
-		if b == nil || len(b.indexes) == filesPerRequest || b.bytes+s.Length > fileBytesPerRequest {
+		if b == nil || len(b.indexes) == filesPerRequest.On(c.Conn.Host) || b.bytes+s.Length > fileBytesPerRequest {
 			b = &fileBatch{address: workers[0].Address}
 			open[b.address], batches = b, append(batches, b)
 		}

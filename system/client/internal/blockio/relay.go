@@ -187,7 +187,7 @@ func (t *content) completeLocalCopy(relay *Worker, offset, end int64) {
 
 	// One byte makes the relay fetch its page.
 	q := &pb.ReadRequest{File: t.fileRef(), Offset: end - 1, Length: 1, Relayed: true}
-	for at := offset; at < end && len(q.ExtraRanges) < rangesInRequest; at += dfs.PageSizeBytes {
+	for at := offset; at < end && len(q.ExtraRanges) < rangesInRequest.On(t.c.Conn.Host); at += dfs.PageSizeBytes {
 		q.ExtraRanges = append(q.ExtraRanges, &pb.Range{Offset: at, Length: 1})
 	}
 

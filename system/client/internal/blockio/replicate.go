@@ -25,8 +25,9 @@ func (c *Client) Replicate(ctx context.Context, s *dfs.FileStatus, replicas int)
 	}
 
 	t := newContent(c, s)
-	for first := uint32(0); first < s.Blocks(); first += locateAtOnce {
-		count := min(locateAtOnce, s.Blocks()-first)
+	step := uint32(locateAtOnce.On(c.Conn.Host))
+	for first := uint32(0); first < s.Blocks(); first += step {
+		count := min(step, s.Blocks()-first)
 		// Locate by inode rather than by path, because the master then waits for workers that are
 		// still registering their blocks.
 		known, err := c.Locate(ctx,

@@ -25,10 +25,12 @@ import (
 
 // Limits for short-circuit reads.
 const (
-	maxLocalExtents = 1024            // open cache files per client
-	localTimeout    = 2 * time.Second // the timeout of OpenLocal and UpdateBackingFile calls
-	maxLocalChunk   = 1 << 20         // the largest accepted checksum chunk
+	localTimeout  = 2 * time.Second // the timeout of OpenLocal and UpdateBackingFile calls
+	maxLocalChunk = 1 << 20         // the largest accepted checksum chunk
 )
+
+// maxLocalExtents limits the cache files that a client keeps open.
+var maxLocalExtents = host.NewLimit("blockio.maxLocalExtents", 1024, 1)
 
 // shortCircuit is a client's state for short-circuit reads.
 type shortCircuit struct {
@@ -217,7 +219,7 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 	if part == nil && insist {
 		t.rootMissed.Store(true)
 	}
-	if part != nil || sc.open.Load() < maxLocalExtents {
+	if part != nil || sc.open.Load() < int64(maxLocalExtents.On(t.c.Conn.Host)) {
 		sc.record(source, part != nil)
 	}
 	return part
@@ -226,7 +228,7 @@ func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset
 // openExtent makes what one worker has cached at offset the current extent, and returns it, or nil.
 func (t *content) openExtent(ctx context.Context, address string, readType dfs.ReadType, offset int64) *localExtent {
 	sc := t.c.core.shortCircuit
-	if sc.open.Add(1) > maxLocalExtents {
+	if sc.open.Add(1) > int64(maxLocalExtents.On(t.c.Conn.Host)) {
 		sc.open.Add(-1)
 		return nil
 	}

@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// maxStreams limits the streams of one File. At the limit, reads do not stream ahead.
-	maxStreams = 64
 	// minWindowBytes is how far a read may stream ahead when the readahead budget is exhausted.
 	minWindowBytes = 64 << 10
 	// streamIdleTime is the interval after which unused streams are closed, so that an idle File
 	// holds neither the readahead budget nor the workers' buffers.
 	streamIdleTime = 15 * time.Second
 )
+
+// maxStreams limits the streams of one File. At the limit, reads do not stream ahead.
+var maxStreams = host.NewLimit("blockio.maxStreams", 64, 1)
 
 // streamCache holds the streams of a File that have requested more than has been read. Any read
 // can continue any of them. If a read overtakes others, the cache keeps the bytes in between for
@@ -85,7 +86,7 @@ func (c *streamCache) add(ctx context.Context, r *rangeReader, needed int64) (en
 
 	needed = min(needed, r.end)
 	striped := len(replicas) > 1
-	if (r.end == needed && !striped) || len(c.streams) >= maxStreams || c.ctx.Err() != nil {
+	if (r.end == needed && !striped) || len(c.streams) >= maxStreams.On(c.core.Host) || c.ctx.Err() != nil {
 		return needed, false
 	}
 
@@ -242,7 +243,7 @@ func (c *streamCache) skipTo(s *cachedStream, offset int64) error {
 	for _, b := range c.skipped {
 		held += b.reserved
 	}
-	for held > readahead.SlackBytes || len(c.skipped) > maxStreams {
+	for held > readahead.SlackBytes || len(c.skipped) > maxStreams.On(c.core.Host) {
 		held -= c.skipped[0].reserved
 		c.dropSkipped(0)
 	}
@@ -312,7 +313,7 @@ func (c *streamCache) addStripe(r *rangeReader, stripeTo int64) *cachedStream {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.find(r.content, r.next) != nil || len(c.streams) >= maxStreams || c.ctx.Err() != nil {
+	if c.find(r.content, r.next) != nil || len(c.streams) >= maxStreams.On(c.core.Host) || c.ctx.Err() != nil {
 		return nil
 	}
 	reserved := c.core.readahead.reserve(r.end - r.next)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/security"
@@ -19,10 +20,12 @@ import (
 // Limits on the data that is buffered for replay after a worker fails. An upload that exceeds them
 // continues without a buffer, and can then no longer fail over.
 const (
-	MaxReplayBytesPerUpload = 64 << 20
-	maxReplayBytes          = 512 << 20
-	minBufferedBytes        = 1 << 10 // the minimum that a chunk counts toward these limits
+	maxReplayBytes   = 512 << 20
+	minBufferedBytes = 1 << 10 // the minimum that a chunk counts toward these limits
 )
+
+// MaxReplayBytesPerUpload is the part of maxReplayBytes that one upload may use.
+var MaxReplayBytesPerUpload = host.NewLimit("blockio.MaxReplayBytesPerUpload", 64<<20, 64<<10)
 
 // Limits on failover. After a failure, an upload searches for another worker for up to
 // Config.Timeout. It makes at most maxSearches such searches.
@@ -200,7 +203,7 @@ func (u *upload) buffer(piece chunk) {
 	}
 
 	size := max(piece.dataBytes(), minBufferedBytes)
-	if u.bufferedBytes+size > MaxReplayBytesPerUpload || !u.c.replay.TryAcquire(size) {
+	if u.bufferedBytes+size > int64(MaxReplayBytesPerUpload.On(u.c.Conn.Host)) || !u.c.replay.TryAcquire(size) {
 		u.drop()
 		return
 	}

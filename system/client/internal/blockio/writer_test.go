@@ -172,7 +172,7 @@ func TestReplayBuffersAreBounded(t *testing.T) {
 		}
 
 		c.core.replay = host.NewSemaphore(h, maxReplayBytes)
-		full := &upload{c: c.core, replayable: true, bufferedBytes: MaxReplayBytesPerUpload - size}
+		full := &upload{c: c.core, replayable: true, bufferedBytes: int64(MaxReplayBytesPerUpload.Default - size)}
 		if !c.core.replay.TryAcquire(full.bufferedBytes) {
 			t.Fatal("TryAcquire on the replay semaphore failed")
 		}

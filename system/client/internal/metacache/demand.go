@@ -17,7 +17,6 @@ import (
 // lookup pays for the next. A client that reads a thousand of a million files thus fetches 5% of
 // the entries, and one that reads all of them asks the leader about 0.3%.
 const (
-	pageEntries = 1000
 	pageCost    = 32 // in lookups
 	firstCredit = pageCost - 4
 	maxCredit   = 4 * pageCost
@@ -28,6 +27,9 @@ const (
 	// many entries for each page of that since the last listing.
 	usesPerPage = 4
 )
+
+// pageEntries is the number of entries in a page.
+var pageEntries = host.NewLimit("metacache.pageEntries", 1000, 1)
 
 // demand is how much a client uses a directory.
 type demand struct {
@@ -98,7 +100,7 @@ func (s *Cache) renewIfDueLocked(c *session.View, d *directory, age time.Duratio
 func (s *Cache) missed(ctx context.Context, c *session.View, path dfs.Path) {
 	s.mu.Lock()
 	d := s.directoryLocked(c.ReadCaller, path.Parent())
-	list := d.nextPage(path.Name())
+	list := d.nextPage(path.Name(), pageEntries.On(s.c.Host))
 	if list == nil {
 		s.mu.Unlock()
 		return
@@ -128,7 +130,7 @@ func (s *Cache) awaitPage(ctx context.Context, c *session.View, path dfs.Path) b
 }
 
 // nextPage counts a miss of name in d, which may be nil. It returns the page to fetch, or nil.
-func (d *directory) nextPage(name string) *pb.ListStatus {
+func (d *directory) nextPage(name string, entries int) *pb.ListStatus {
 	if d == nil {
 		return nil
 	}
@@ -147,7 +149,7 @@ func (d *directory) nextPage(name string) *pb.ListStatus {
 
 	d.credit -= pageCost
 	d.useless = true
-	return &pb.ListStatus{Path: string(d.path), StartAfter: after, Limit: pageEntries}
+	return &pb.ListStatus{Path: string(d.path), StartAfter: after, Limit: int32(entries)}
 }
 
 // fetchPage makes one attempt to cache a page.

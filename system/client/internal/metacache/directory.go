@@ -13,8 +13,8 @@ const (
 	// maxAge limits how long a directory is cached, so that its block tokens are replaced before
 	// they expire.
 	maxAge = 45 * time.Minute
-	// maxPartEntries bounds the cost of an insertion.
-	maxPartEntries = 2 * pageEntries
+	// maxPartEntries bounds the cost of an insertion. It is twice the default of pageEntries.
+	maxPartEntries = 2000
 
 	// Estimates of the memory that is not in a dfs.CompactStatus.
 	directoryBytes = 640

@@ -39,7 +39,7 @@ func (q *request) invalidateEntry(path dfs.Path) {
 	case path == q.path:
 		q.statusInvalidated = true
 	case !q.list || path.Parent() != q.path:
-	case len(q.invalidatedNames) < pageEntries:
+	case len(q.invalidatedNames) < pageEntries.Default:
 		q.invalidatedNames = append(q.invalidatedNames, path.Name())
 	default:
 		q.invalidated = true

@@ -28,14 +28,11 @@ const (
 	// credit goes, within these limits.
 	minPageEntries, maxPageEntries = 16, 256
 
-	// A directory is prefetched once directoryMisses of its files, and storeMisses of the files of
-	// its under-store mount, have missed the cache.
+	// A directory is prefetched once directoryMisses of its files have missed the cache.
 	directoryMisses = 2
-	storeMisses     = 12
 
 	// Workers decide how many files they fetch at a time. These limits, for each under-store mount,
 	// keep their queues filled.
-	batchFiles  = 32
 	maxFetches  = 256
 	maxListings = 8
 
@@ -57,6 +54,13 @@ const (
 	maxDirectories = 1 << 16
 	maxReadFiles   = 1 << 20 // at about 40 bytes each, until the listing of their directory ends
 )
+
+// storeMisses is how many files of an under-store mount must miss the cache before any of its
+// directories is prefetched.
+var storeMisses = host.NewLimit("prefetch.storeMisses", 12, 2)
+
+// batchFiles is the number of files in one request to prefetch.
+var batchFiles = host.NewLimit("prefetch.batchFiles", 32, 1)
 
 // store is the state of one under-store mount. Prefetcher.mu guards it.
 type store struct {
@@ -126,7 +130,7 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 		d.fileCost = file.Length + requestBytes
 		d.credit += creditFactor * d.fileCost
 	}
-	if d.misses >= directoryMisses && s.misses >= storeMisses {
+	if d.misses >= directoryMisses && s.misses >= storeMisses.On(p.h) {
 		p.schedule(d)
 	}
 }
@@ -260,7 +264,7 @@ func (p *Prefetcher) list(c Cluster, d *directory, startAfter string, pageEntrie
 			batch = append(batch, file)
 		}
 
-		if len(batch) == batchFiles {
+		if len(batch) == batchFiles.On(p.h) {
 			p.send(c, d, batch)
 			batch = nil
 			p.awaitRoom(d.store)

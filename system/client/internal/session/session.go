@@ -28,7 +28,7 @@ func recordPosition(ctx context.Context, result *pb.Result) {
 
 // maxOutstandingMutations limits the concurrent mutations of a session, and so the responses that
 // the master must retain.
-const maxOutstandingMutations = 4096
+var maxOutstandingMutations = host.NewLimit("session.maxOutstandingMutations", 4096, 2)
 
 // maxReopens limits how many new sessions one mutation tries.
 const maxReopens = 3
@@ -90,7 +90,8 @@ type Manager struct {
 }
 
 func newManager(c *Conn) *Manager {
-	return &Manager{c: c, opening: host.NewMutex(c.Host), Slots: host.NewSemaphore(c.Host, maxOutstandingMutations)}
+	slots := host.NewSemaphore(c.Host, int64(maxOutstandingMutations.On(c.Host)))
+	return &Manager{c: c, opening: host.NewMutex(c.Host), Slots: slots}
 }
 
 // Current returns the current session, or nil.

@@ -357,7 +357,7 @@ func TestMutationsAreBounded(t *testing.T) {
 		_ host.Host, c *View, masters []*clienttest.FakeMaster,
 	) {
 		buf := c.Conn.Sessions[Unary].Slots
-		if err := buf.Acquire(context.Background(), maxOutstandingMutations); err != nil {
+		if err := buf.Acquire(context.Background(), int64(maxOutstandingMutations.Default)); err != nil {
 			t.Error(err)
 		}
 
@@ -371,6 +371,6 @@ func TestMutationsAreBounded(t *testing.T) {
 		if _, err := c.Mutate(context.Background(), "rename", "/a", clienttest.AMutation(), Unary); err != nil {
 			t.Errorf("Mutate after a slot was released: %v", err)
 		}
-		buf.Release(maxOutstandingMutations - 1)
+		buf.Release(int64(maxOutstandingMutations.Default) - 1)
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/blockio"
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
 	pb "github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
@@ -20,7 +21,7 @@ import (
 )
 
 // maxGrants limits the grants that a client keeps. Losing one costs a request to a master.
-const maxGrants = 8192
+var maxGrants = host.NewLimit("snapshots.maxGrants", 8192, 2)
 
 // Resolver implements session.Snapshots. It is safe for concurrent use.
 type Resolver struct {
@@ -38,8 +39,8 @@ type Resolver struct {
 // New returns a Resolver and installs it in the connection of data.
 func New(data *blockio.Client) *Resolver {
 	r := &Resolver{conn: data.Conn, own: data, chunks: newChunkCache(data.Conn.Host, maxChunkBytes, data.ReadManifest)}
-	r.grants.Limit = maxGrants
-	r.latest.Limit = maxGrants
+	r.grants.Limit = maxGrants.On(data.Conn.Host)
+	r.latest.Limit = maxGrants.On(data.Conn.Host)
 	data.Conn.Snapshots = r
 	return r
 }

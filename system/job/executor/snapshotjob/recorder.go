@@ -19,7 +19,6 @@ import (
 
 // Limits of a recorder.
 const (
-	batchEntries    = 2000
 	batchXattrBytes = 4 << 20
 	openBatches     = 8
 	chunkWrites     = 32
@@ -28,6 +27,9 @@ const (
 	copyBatchBytes  = 1 << 30
 	openCopyBatches = 2
 )
+
+// batchEntries is the number of entries at which a batch is full.
+var batchEntries = host.NewLimit("snapshotjob.batchEntries", 2000, 1)
 
 var errSwept = errors.New("a chunk of the unfinished manifest is gone")
 
@@ -109,7 +111,7 @@ func (r *recorder) add(path string, s *dfs.FileStatus) error {
 		keep = openCopyBatches
 	}
 
-	if len(b.items) < batchEntries && b.copyBytes < copyBatchBytes && b.xattrBytes < batchXattrBytes {
+	if len(b.items) < batchEntries.On(r.Host) && b.copyBytes < copyBatchBytes && b.xattrBytes < batchXattrBytes {
 		return nil
 	}
 	return r.flush(keep)

@@ -4,13 +4,14 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 )
 
 // maxListEntries limits the entries in one ListUnderStore response.
-const maxListEntries = 1000
+var maxListEntries = host.NewLimit("dataserver.maxListEntries", 1000, 1)
 
 // ListUnderStore implements proto.DataServer. It checks no permissions, so only trusted roles
 // may call it.
@@ -49,7 +50,7 @@ func (s *Server) ListUnderStore(
 			continue
 		}
 
-		response.Truncated = len(response.Entries) == maxListEntries
+		response.Truncated = len(response.Entries) == maxListEntries.On(s.h)
 		if response.Truncated {
 			break
 		}

@@ -13,8 +13,6 @@ import (
 )
 
 const (
-	// batchBlocks is the number of blocks that a pass collects before it offers them.
-	batchBlocks = 1 << 14
 	// An offer is sent once it reaches offerBytes. Its last part can nearly double that size.
 	offerBytes   = 16 << 20
 	offerTimeout = 30 * time.Second
@@ -29,6 +27,9 @@ const (
 	// maxBusyAttempts limits the wait for a root that is copying from other workers to an hour.
 	maxBusyAttempts = int(time.Hour / (turnWait + retryPause))
 )
+
+// batchBlocks is the number of blocks that a pass collects before it offers them.
+var batchBlocks = host.NewLimit("handover.batchBlocks", 1<<14, 1)
 
 var probeMoved = host.NewProbe("a worker hands a block over to its new root")
 
@@ -76,7 +77,7 @@ func (p *pass) run(ctx context.Context, displaced func(dfs.BlockID) bool) bool {
 			p.Counters.Remaining.Add(-1)
 		}
 
-		if len(batch) == batchBlocks {
+		if len(batch) == batchBlocks.On(p.h) {
 			p.move(ctx, batch)
 			batch = nil
 		}
@@ -214,7 +215,7 @@ func (p *pass) nextParts(ids []dfs.BlockID) (parts []*part, taken []*offeredBloc
 			parts = append(parts, one)
 			bytes += one.bytes
 		}
-		if bytes >= offerBytes || len(parts) >= maxOfferedBlocks {
+		if bytes >= offerBytes || len(parts) >= maxOfferedBlocks.On(p.h) {
 			break
 		}
 	}
@@ -251,7 +252,7 @@ func (b *offeredBlock) split(pages []blockstore.Span) (parts []*part) {
 func (p *pass) offerParts(ctx context.Context, root proto.DataClient, parts []*part) error {
 	for len(parts) > 0 {
 		q := &proto.OfferBlocksRequest{Address: p.c.Address}
-		for bytes := int64(0); bytes < offerBytes && len(q.Blocks) < min(len(parts), maxOfferedBlocks); {
+		for bytes := int64(0); bytes < offerBytes && len(q.Blocks) < min(len(parts), maxOfferedBlocks.On(p.h)); {
 			next := parts[len(q.Blocks)]
 			q.Blocks = append(q.Blocks, next.message)
 			bytes += next.bytes

@@ -18,15 +18,17 @@ const opOffer = "offer blocks"
 
 // Limits of the OfferBlocks RPC.
 const (
-	maxOfferedBlocks = 256
-	maxBlockRanges   = 64
-	maxBlockBytes    = 64 << 20
+	maxBlockRanges = 64
+	maxBlockBytes  = 64 << 20
 
 	concurrentOffers = 2
 	concurrentCopies = 8               // within one offer
 	turnWait         = 5 * time.Second // after which an offer is refused as busy
 	maxRest          = 5 * time.Second
 )
+
+// maxOfferedBlocks limits the blocks in one OfferBlocks request.
+var maxOfferedBlocks = host.NewLimit("handover.maxOfferedBlocks", 256, 1)
 
 // A FREE command can reach the sender a heartbeat later than the receiver, which must not take the
 // file back meanwhile. It remembers freed files for freedLifetime, in a direct-mapped table. A file
@@ -92,9 +94,9 @@ func (r *Receiver) checkNotFreed(inode dfs.InodeID) error {
 // offers. It rests for as long as the copying took, which leaves half of the sender's time to
 // clients, whatever the speed of the hardware.
 func (r *Receiver) Receive(ctx context.Context, q *proto.OfferBlocksRequest) (*proto.OfferBlocksResponse, error) {
-	if len(q.Blocks) > maxOfferedBlocks || q.Address == "" {
+	if len(q.Blocks) > maxOfferedBlocks.On(r.h) || q.Address == "" {
 		return nil, dfs.Errorf(dfs.InvalidArgument, opOffer, q.Address,
-			"the request has %d blocks: send an address and at most %d", len(q.Blocks), maxOfferedBlocks)
+			"the request has %d blocks: send an address and at most %d", len(q.Blocks), maxOfferedBlocks.On(r.h))
 	}
 
 	bounded, cancel := r.h.WithTimeout(ctx, turnWait)

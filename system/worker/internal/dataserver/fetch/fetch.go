@@ -41,6 +41,9 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
+// defaultMaxFetches is the default of Config.MaxFetches.
+var defaultMaxFetches = host.NewLimit("fetch.defaultMaxFetches", 192, 2)
+
 // Config configures a Fetcher. Zero fields take their defaults.
 type Config struct {
 	Store *blockstore.Store
@@ -114,7 +117,7 @@ const minFetchBytes = 64 << 10
 
 // New returns a fetcher. The caller must close it.
 func New(h host.Host, c Config) *Fetcher {
-	setDefault(&c.MaxFetches, 192)
+	setDefault(&c.MaxFetches, defaultMaxFetches.On(h))
 	setDefault(&c.MaxRunBytes, 8<<20)
 	setDefault(&c.MaxBytes, 256<<20)
 	setDefault(&c.Timeout, time.Minute)
