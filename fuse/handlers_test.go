@@ -921,7 +921,7 @@ func testNoLongTimeout(t *testing.T) {
 	f := unmounted(t, all[0])
 	root := fuse.InHeader{NodeId: rootNode}
 	kernel := make(expiredNames, 100)
-	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+	f.Leases.Start(t.Context(), f.c, kernel, false)
 
 	long := func(name string) bool {
 		entry, attributes := &fuse.EntryOut{}, &fuse.AttrOut{}
@@ -946,7 +946,7 @@ func testNoLongTimeout(t *testing.T) {
 	defer uncached.Close()
 
 	f = unmounted(t, uncached)
-	f.Leases.Start(t.Context().Done(), f.c, kernel, false)
+	f.Leases.Start(t.Context(), f.c, kernel, false)
 	if long("moved") {
 		t.Error("a client without a metadata cache gave a long timeout")
 	}

@@ -97,15 +97,19 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 		return nil, err
 	}
 
+	m.fs.Start(m.untilDone())
+	m.passthroughErr = m.enablePassthrough()
+	return m, nil
+}
+
+// untilDone returns a context that ends with the connection.
+func (m *Mounted) untilDone() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		<-m.done
 		cancel()
 	}()
-
-	m.fs.Start(ctx)
-	m.passthroughErr = m.enablePassthrough()
-	return m, nil
+	return ctx
 }
 
 // enablePassthrough returns the reason why passthrough is unavailable, or nil.
@@ -127,7 +131,7 @@ func (m *Mounted) enablePassthrough() error {
 func (m *Mounted) startLeases(resumed bool) {
 	m.supervised.Store(true)
 	if m.conn.Supports(fuse.CAP_HAS_EXPIRE_ONLY) {
-		m.metadata.Leases.Start(m.done, m.metadata.Client, m.conn, resumed)
+		m.metadata.Leases.Start(m.untilDone(), m.metadata.Client, m.conn, resumed)
 	}
 }
 

@@ -246,6 +246,21 @@ func TestDroppedBytes(t *testing.T) {
 	})
 }
 
+// TestExclusiveCreateHasOneWinner checks that a create with O_EXCL fails at close if another
+// program has created the object meanwhile, even if the contents agree as far as both go.
+func TestExclusiveCreateHasOneWinner(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	for _, ours := range []string{"1", "12", "123"} {
+		key := "lock-" + ours
+		file := openRW(t, f.one.point+"/s3/"+key, os.O_CREATE|os.O_EXCL)
+		f.Put(key, "12")
+		writeString(t, file, ours)
+
+		wantErr(t, "close after writing "+ours, file.Close(), syscall.ESTALE)
+		f.checkObject(t, key, []byte("12"))
+	}
+}
+
 // TestNewFileIsUploadedAfterItsLastClose checks what others see of a file that is not written yet.
 func TestNewFileIsUploadedAfterItsLastClose(t *testing.T) {
 	f := newBucketFixture(t, Options{})

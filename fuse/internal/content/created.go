@@ -2,6 +2,7 @@ package content
 
 import (
 	"context"
+	"syscall"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
@@ -17,9 +18,9 @@ func isUnwritten(s *dfs.FileStatus) bool {
 	return s.Version == 1 && s.Length == 0 && s.Persist != dfs.Persisted
 }
 
-// Created gives the file the write w, with which the open of h has created it as s. If that open
-// had O_TRUNC or O_EXCL, the file's writes are not merged into bytes of another client.
-func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, exclusive bool) {
+// Created gives the file the write w, with which the open of h has created it as s. If that open's
+// flags had O_TRUNC or O_EXCL, the file's writes are not merged into bytes of another client.
+func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags uint32) {
 	f := h.file
 	f.lock()
 	defer f.unlock()
@@ -27,8 +28,11 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, exclusive bool) {
 	o := f.open
 	f.supersedeUnsent()
 	o.created = s.File()
-	if exclusive {
+	if flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
 		o.emptied = s.File()
+	}
+	if flags&syscall.O_EXCL != 0 {
+		o.exclusive = s.File()
 	}
 
 	if w == nil { // A daemon that has crashed has created the file.

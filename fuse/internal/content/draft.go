@@ -113,6 +113,7 @@ func (f *File) stage(keep int64) (*draft, error) {
 	if d := o.draft; !d.dirty {
 		d.changes = merge.New(s)
 		d.changes.Rewritten = o.emptied == s.File()
+		d.changes.Exclusive = o.exclusive == s.File()
 	}
 	return o.draft, nil
 }
@@ -130,7 +131,7 @@ func (f *File) copyOf(s *dfs.FileStatus, base io.ReaderAt, keep int64) (staging.
 	content := staging.Content{Copy: copy, Base: base}
 	keep = min(keep, s.Length)
 	_, removed := f.open.locator.Place() // Detach has fetched what it could.
-	large := keep >= flush.MinUnchangedBytes && s.Persist == dfs.Persisted
+	large := keep >= int64(flush.MinUnchangedBytes.On(f.env.Host)) && s.Persist == dfs.Persisted
 	if removed || large || keep > dir.Free()/2 || buggifyLeaveRemote.Taken(f.env.Host) {
 		return content, nil
 	}

@@ -56,6 +56,7 @@ type openFile struct {
 	// File.changing guards these fields.
 	created     dfs.FileVersion // what this mount has created the file as, until that is dealt with
 	emptied     dfs.FileVersion // the same, if it did so with O_TRUNC or O_EXCL
+	exclusive   dfs.FileVersion // the same, if it did so with O_EXCL
 	writeFailed bool            // some data was refused or lost
 	lastAppend  appendResult
 	// flushedLength is the length after the last flush.

@@ -25,7 +25,9 @@ type record struct {
 
 	unlocated, locked, stale bool
 	shrunk, pagesOutdated    bool
-	created, emptied         bool // whether those fields of openFile have the version in status
+
+	// Whether these fields of openFile have the version in status.
+	created, emptied, exclusive bool
 
 	draft   *draftRecord
 	backing *backingRecord
@@ -45,7 +47,7 @@ func (r *record) code(c *recovery.Codec) {
 	recovery.Int(c, &r.lastAppend.request)
 	recovery.Int(c, &r.lastAppend.bytes)
 	recovery.Int(c, &r.staleLength)
-	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.shrunk, &r.pagesOutdated, &r.created, &r.emptied)
+	c.Flags(&r.unlocated, &r.locked, &r.stale, &r.shrunk, &r.pagesOutdated, &r.created, &r.emptied, &r.exclusive)
 
 	if recovery.Optional(c, &r.draft) {
 		d := r.draft
@@ -106,6 +108,7 @@ func (f *File) saveRecord() {
 		r.lineage = o.base.Lineage
 		r.lastAppend = o.lastAppend
 		r.created, r.emptied = o.created == f.status.File(), o.emptied == f.status.File()
+		r.exclusive = o.exclusive == f.status.File()
 		if d := o.draft; d != nil {
 			r.draft = &draftRecord{copy: d.copy.Record(), modTime: d.modTime, safety: d.safety}
 			if d.dirty {
@@ -201,6 +204,9 @@ func (r *restorer) restoreOpenFile(f *File, rec *record) {
 	}
 	if rec.emptied {
 		o.emptied = f.status.File()
+	}
+	if rec.exclusive {
+		o.exclusive = f.status.File()
 	}
 
 	f.unlocated = rec.unlocated

@@ -277,9 +277,9 @@ func (f *flush) finish(ctx context.Context, u *upload) (*Published, error) {
 	earlier := p.Changes.Attempt
 	f.file.SetAttempt(merge.Attempt{Version: next.Version, Length: p.Copy.Length()})
 
-	err := u.send(ctx, layoutOf(p), p.Copy.Length())
+	err := u.send(ctx, layoutOf(f.Host, p), p.Copy.Length())
 	if err == nil {
-		err = u.rewrite(layoutOf(p), u.patched)
+		err = u.rewrite(layoutOf(f.Host, p), u.patched)
 	}
 	if err == nil {
 		err = f.file.CheckFlushable() // A lock may have been lost during the upload.

@@ -11,9 +11,6 @@ import (
 )
 
 const (
-	// streamStepBytes is the length of the sequential writes that start a stream, and that each of
-	// its steps uploads.
-	streamStepBytes = 8 << 20
 	// rewriteBytes is the unit in which uploaded bytes are sent again after a change. It is the
 	// default size of a part.
 	rewriteBytes = 16 << 20
@@ -23,12 +20,15 @@ const (
 	maxStreams = 3
 )
 
-var buggifyEarlyStream = host.NewBuggify("a mount's upload starts after a few sequential writes")
+// streamStepBytes is the length of the sequential writes that start a stream, and that each of
+// its steps uploads.
+var streamStepBytes = host.NewLimit("flush.streamStepBytes", 8<<20, 4<<10)
 
 // stream uploads a file while it is being written sequentially, so that the next flush has little
 // left to do. Unless bytes were dropped, the copy still has all changes. So if the stream fails,
 // another stream or the flush starts from the beginning.
 type stream struct {
+	host   host.Host
 	path   dfs.Path
 	ctx    context.Context // ends when the stream fails or is canceled
 	cancel context.CancelFunc
@@ -138,7 +138,7 @@ func (fl *Flusher) Wrote(p Pending, start, end int64) bool {
 
 	before := run.end
 	run.end = max(run.end, end)
-	step := int64(buggifyEarlyStream.Bound(fl.Host, streamStepBytes, 4<<10))
+	step := int64(streamStepBytes.On(fl.Host))
 	if (run.end-run.start)/step == (before-run.start)/step {
 		return false
 	}
@@ -212,7 +212,7 @@ func errLost(path dfs.Path, cause error) error {
 // advance lets the stream upload up to end. drained may be nil.
 func (s *stream) advance(p Pending, end int64, drained host.Event) {
 	s.mu.Lock()
-	s.layout = layoutOf(p)
+	s.layout = layoutOf(s.host, p)
 	s.end = max(s.end, end)
 	s.drained = drained
 	s.mu.Unlock()
@@ -227,7 +227,7 @@ func (fl *Flusher) startStream(p Pending) {
 		return
 	}
 
-	s := &stream{path: place.Path, wake: host.NewQueue[struct{}](fl.Host, 1), done: fl.Host.NewEvent()}
+	s := &stream{host: fl.Host, path: place.Path, wake: host.NewQueue[struct{}](fl.Host, 1), done: fl.Host.NewEvent()}
 	s.ctx, s.cancel = fl.Host.WithCancel(context.Background())
 	previous, opened, c := fl.stream, fl.takeOpened(), fl.Client
 	fl.stream = s

@@ -9,11 +9,12 @@ import (
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // MinUnchangedBytes is the length from which a flush has the under store copy an unchanged range of
 // the base, although the staging copy has it too.
-const MinUnchangedBytes = 8 << 20
+var MinUnchangedBytes = host.NewLimit("flush.MinUnchangedBytes", 8<<20, 4<<10)
 
 // upload is an open write of a file's next version.
 type upload struct {
@@ -36,16 +37,20 @@ type layout struct {
 	unchanged sparse.Gaps // the ranges in which the base has the right bytes, even if the copy has them too
 }
 
-func layoutOf(p Pending) layout {
+func layoutOf(h host.Host, p Pending) layout {
 	_, gaps := p.Copy.Layout()
-	return layout{copy: p.Copy, base: p.Base, gaps: gaps, unchanged: p.Changes.Unchanged(MinUnchangedBytes)}
+	unchanged := p.Changes.Unchanged(int64(MinUnchangedBytes.On(h)))
+	return layout{copy: p.Copy, base: p.Base, gaps: gaps, unchanged: unchanged}
 }
+
+// minStagedBytes is the length from which a worker reads an upload from the staging file.
+const minStagedBytes = 8 << 20
 
 // send continues the upload up to the offset end.
 func (u *upload) send(ctx context.Context, l layout, end int64) (err error) {
 	gaps, unchanged := l.gaps.Within(u.Length(), end), l.unchanged.Within(u.Length(), end)
 
-	large := max(end, l.copy.Length()) >= streamStepBytes && !u.keepsCopy && l.copy.IsOnDisk()
+	large := max(end, l.copy.Length()) >= minStagedBytes && !u.keepsCopy && l.copy.IsOnDisk()
 	if u.Length() == 0 && end > 0 && large && len(gaps) == 0 && !l.gaps.HasRemote() && len(l.unchanged) == 0 {
 		u.UseStagingFile(l.copy.Path())
 	}

@@ -74,7 +74,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		return fs.Errno(err)
 	}
 	if created {
-		h.Created(s, w, in.Flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0)
+		h.Created(s, w, in.Flags)
 		w = nil
 	}
 

@@ -11,7 +11,10 @@ package kernelcache
 
 import (
 	"cmp"
+	"context"
+	"maps"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 const (
@@ -46,6 +50,7 @@ type Kernel interface {
 // Tracker marks the nodes that the kernel may cache for the duration of a cache lease, so that it
 // can invalidate them when the lease is revoked.
 type Tracker struct {
+	host    host.Host
 	inodes  *inode.Table
 	created time.Time // inode.Node.LeasedUntil counts the seconds since then
 	enabled atomic.Bool
@@ -56,16 +61,17 @@ type Tracker struct {
 }
 
 // NewTracker returns a disabled tracker.
-func NewTracker(inodes *inode.Table) *Tracker {
-	t := &Tracker{inodes: inodes, created: time.Now()}
-	t.names.wake, t.attributes.wake = make(chan struct{}, 1), make(chan struct{}, 1)
+func NewTracker(h host.Host, inodes *inode.Table) *Tracker {
+	t := &Tracker{host: h, inodes: inodes, created: h.Now()}
+	t.names.init(h)
+	t.attributes.init(h)
 	return t
 }
 
-// Start enables the tracker and forwards c's invalidations to the kernel until done is closed. If
+// Start enables the tracker and forwards c's invalidations to the kernel until ctx ends. If
 // resumed is set, it first invalidates live nodes, because the crashed daemon's leases are gone.
-func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, resumed bool) {
-	go t.names.run(done, func(id uint64, old inode.Dentry) {
+func (t *Tracker) Start(ctx context.Context, c *client.Client, kernel Kernel, resumed bool) {
+	t.names.start(ctx, func(id uint64, old inode.Dentry) {
 		current, known := t.inodes.DentryOf(id)
 		if known && current.Name != "" {
 			kernel.ExpireEntry(current.Parent, current.Name)
@@ -75,17 +81,17 @@ func (t *Tracker) Start(done <-chan struct{}, c *client.Client, kernel Kernel, r
 		}
 	})
 
-	go t.attributes.run(done, func(id uint64, _ inode.Dentry) {
+	t.attributes.start(ctx, func(id uint64, _ inode.Dentry) {
 		if t.inodes.Get(id) != nil {
 			kernel.InvalidateAttributes(id)
 		}
 	})
 
 	unsubscribe := fuseclient.For(c).OnInvalidate(t.invalidate)
-	go func() {
-		<-done
+	t.host.Go("fuse leases", func() {
+		_ = t.host.NewEvent().Wait(ctx) // Only ctx ends this.
 		unsubscribe()
-	}()
+	})
 
 	if resumed {
 		t.inodes.Each(func(n *inode.Node) {
@@ -112,7 +118,7 @@ func (t *Tracker) Timeout(c *client.Client, n *inode.Node, s *dfs.FileStatus) ti
 	return remaining
 }
 
-func (t *Tracker) seconds() uint32 { return uint32(time.Since(t.created) / time.Second) }
+func (t *Tracker) seconds() uint32 { return uint32(t.host.Now().Sub(t.created) / time.Second) }
 
 // Renamed makes the kernel revalidate the new name of a node that this mount has renamed. Otherwise
 // the kernel would apply the old name's lease timeout to the new name, which has no lease. n may be
@@ -150,15 +156,22 @@ func (t *Tracker) enqueue(n *inode.Node, x notice) {
 // notice is the invalidation of one node.
 type notice struct {
 	at     inode.Dentry // the name that the node had
-	repeat bool         // see queue.run
+	repeat bool         // see queue.start
 }
 
 // queue is a set of nodes to invalidate. It never drops a node. Instead, the tracker stops
 // granting timeouts while the queue is full.
 type queue struct {
+	host host.Host
+
 	mu    sync.Mutex
 	nodes map[uint64]notice
-	wake  chan struct{}
+	added host.Event // set while nodes is not empty
+}
+
+func (q *queue) init(h host.Host) {
+	q.host = h
+	q.added = h.NewEvent()
 }
 
 func (q *queue) add(id uint64, x notice) {
@@ -171,11 +184,7 @@ func (q *queue) add(id uint64, x notice) {
 
 	queued := q.nodes[id]
 	q.nodes[id] = notice{at: cmp.Or(queued.at, x.at), repeat: queued.repeat || x.repeat}
-
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	q.added.Set()
 }
 
 func (q *queue) full() bool {
@@ -188,37 +197,51 @@ func (q *queue) drain() (nodes map[uint64]notice) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	nodes, q.nodes = q.nodes, nil
+	q.added = q.host.NewEvent()
 	return nodes
 }
 
-// run calls notify for each queued node, without holding a lock. It repeats the call one to two
-// seconds later if a LOOKUP or GETATTR reply may have been in flight. Such a reply can put the
-// stale data back into the kernel's cache, and there is no way to detect that.
-func (q *queue) run(done <-chan struct{}, notify func(uint64, inode.Dentry)) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
+// await waits until the queue is not empty, for at most limit. It reports whether that happened.
+func (q *queue) await(ctx context.Context, limit time.Duration) bool {
+	q.mu.Lock()
+	added := q.added
+	q.mu.Unlock()
 
+	ctx, cancel := q.host.WithTimeout(ctx, limit)
+	defer cancel()
+	return added.Wait(ctx) == nil
+}
+
+// start calls notify for each queued node, without holding a lock, until ctx ends. It repeats the
+// call one to two seconds later if a LOOKUP or GETATTR reply may have been in flight. Such a reply
+// can put the stale data back into the kernel's cache, and there is no way to detect that.
+func (q *queue) start(ctx context.Context, notify func(uint64, inode.Dentry)) {
+	q.host.Go("fuse invalidations", func() { q.run(ctx, notify) })
+}
+
+func (q *queue) run(ctx context.Context, notify func(uint64, inode.Dentry)) {
 	var batch, older map[uint64]notice
-	for recent := make(map[uint64]notice); ; {
-		select {
-		case <-done:
-			return
-		case <-q.wake:
-			time.Sleep(batchDelay)
+	recent := make(map[uint64]notice)
+	repeated := q.host.Now()
+
+	for ctx.Err() == nil {
+		if remaining := time.Second - q.host.Now().Sub(repeated); remaining > 0 && q.await(ctx, remaining) {
+			_ = q.host.Sleep(ctx, batchDelay) // The loop checks ctx.
 			batch = q.drain()
 			for id, x := range batch {
 				if x.repeat {
 					recent[id] = x
 				}
 			}
-		case <-ticker.C:
+		} else {
 			batch = older
 			older = recent
 			recent = make(map[uint64]notice)
+			repeated = q.host.Now()
 		}
 
-		for id, x := range batch {
-			notify(id, x.at)
+		for _, id := range slices.Sorted(maps.Keys(batch)) {
+			notify(id, batch[id].at)
 		}
 	}
 }

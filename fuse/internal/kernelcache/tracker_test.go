@@ -19,7 +19,7 @@ func TestOnlyLeasedNodesAreInvalidated(t *testing.T) {
 
 func testOnlyLeasedNodesAreInvalidated(t *testing.T) {
 	inodes := inode.NewTable(host.NewReal(), dfs.Root, nil)
-	tr := NewTracker(inodes)
+	tr := NewTracker(host.NewReal(), inodes)
 	add := func(parent uint64, name string, leasedUntil uint32) uint64 {
 		n := inodes.Enter(inode.Entry{Dentry: inode.Dentry{Parent: parent, Name: name}, Inode: 9, Dir: true})
 		n.LeasedUntil.Store(leasedUntil)
@@ -44,9 +44,11 @@ func testOnlyLeasedNodesAreInvalidated(t *testing.T) {
 func TestInvalidationIsRepeated(t *testing.T) { testenv.Virtual(t, testInvalidationIsRepeated) }
 
 func testInvalidationIsRepeated(t *testing.T) {
-	d, sent := &queue{wake: make(chan struct{}, 1)}, make(chan uint64, 2)
-	go d.run(t.Context().Done(), func(id uint64, _ inode.Dentry) { sent <- id })
+	d, sent := &queue{}, make(chan uint64, 2)
+	d.init(host.NewReal())
+	d.start(t.Context(), func(id uint64, _ inode.Dentry) { sent <- id })
 	d.add(7, notice{repeat: true})
+
 	for range 2 {
 		select {
 		case <-sent:
@@ -62,7 +64,7 @@ func TestOnlyRecentNodesAreRepeated(t *testing.T) { testenv.Virtual(t, testOnlyR
 
 func testOnlyRecentNodesAreRepeated(t *testing.T) {
 	inodes := inode.NewTable(host.NewReal(), dfs.Root, nil)
-	tr := NewTracker(inodes)
+	tr := NewTracker(host.NewReal(), inodes)
 	n := inodes.Enter(inode.Entry{Dentry: inode.Dentry{Parent: inode.RootID, Name: "f"}, Inode: 9})
 	n.LeasedUntil.Store(uint32(maxTimeout/time.Second) + replySeconds)
 

@@ -36,6 +36,8 @@ type Changes struct {
 	Untracked   bool      // bytes outside the recorded spans may have changed too
 	Rewritten   bool      // the file was truncated to zero, even if the base was empty
 	Attempt     Attempt
+	// Exclusive means that the base is the empty file that this mount has created with O_EXCL.
+	Exclusive bool
 	// Rebased means that the base is no longer the version that the changes began with, or that
 	// they were restored after a crash.
 	Rebased bool
@@ -204,6 +206,16 @@ func (ch Changes) Apply(ours *staging.Copy, theirs staging.Content, concurrent b
 	ch.spans = slices.Clone(ch.spans)
 	ch.compact()
 
+	// Two programs that create one file with O_EXCL must not both succeed, even if they write the
+	// same bytes. After a flush with an unknown outcome, however, those bytes may be this mount's.
+	if ch.Exclusive && !concurrent && ch.Attempt.Version == 0 {
+		for _, s := range ch.spans {
+			if written, err := differs(bytes.NewReader(nil), theirs, s, false); written {
+				return ch, cmp.Or(err, ErrConflict)
+			}
+		}
+	}
+
 	var cmpErr error
 	differ := func(s span, holesMatch bool) bool {
 		d, err := differs(ours, theirs, s, holesMatch)
@@ -323,7 +335,7 @@ func (ch *Changes) Code(c *recovery.Codec) {
 		spans, untracked = nil, true
 	}
 
-	c.Flags(&ch.ModTimeSet, &untracked, &ch.tailPinned, &ch.Rewritten)
+	c.Flags(&ch.ModTimeSet, &untracked, &ch.tailPinned, &ch.Rewritten, &ch.Exclusive)
 	if n := c.Len(len(spans)); c.Decoding() {
 		spans = make([]span, n)
 		ch.spans = spans

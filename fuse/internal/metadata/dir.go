@@ -2,8 +2,7 @@ package metadata
 
 import (
 	"context"
-	"iter"
-	"sync"
+	"slices"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -12,7 +11,9 @@ import (
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
 // dotEntries counts "." and "..", which the cluster does not list.
@@ -26,17 +27,18 @@ type dirHandle struct {
 	caller fuse.Caller
 	client *client.Client
 
-	mu         sync.Mutex
-	next       func() (*dfs.FileStatus, error, bool)
-	stop       func()
-	consumed   uint64          // the number of entries that next has returned
-	pending    *dfs.FileStatus // an entry that next returned but that did not fit into the last reply
-	generation uint64          // the inode table's generation when the listing began
+	mu         host.Mutex
+	next       func() (*dfs.FileStatus, error) // nil unless a listing is in progress
+	path       dfs.Path                        // the path that next lists
+	consumed   uint64                          // the number of entries that next has returned
+	pending    *dfs.FileStatus                 // an entry that next returned but that did not fit into the last reply
+	generation uint64                          // the inode table's generation when the listing began
 
-	// replyStart and replyEnd are the listing positions before and after the last reply. A
-	// restarted daemon resumes after one of these names. Resuming by entry count would skip entries
-	// if the application has removed some since the listing began.
-	replyStart, replyEnd position
+	// replied holds the positions before the last reply and after each of its entries. The kernel
+	// discards the entries that do not fit into the application's buffer, so the next request may
+	// resume at any of them. Resuming by entry count would skip entries if the application has
+	// removed some since the listing began.
+	replied []position
 }
 
 // position is a point in a listing: after count entries, the last of which has the given name.
@@ -51,7 +53,12 @@ func (d *dirHandle) Code(c *recovery.Codec) {
 	recovery.Int(c, &d.caller.Uid)
 	recovery.Int(c, &d.caller.Gid)
 	recovery.Int(c, &d.caller.Pid)
-	for _, p := range []*position{&d.replyStart, &d.replyEnd} {
+
+	if n := c.Len(len(d.replied)); c.Decoding() {
+		d.replied = make([]position, n)
+	}
+	for i := range d.replied {
+		p := &d.replied[i]
 		recovery.Int(c, &p.count)
 		c.Text(&p.name)
 	}
@@ -73,6 +80,7 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 	}
 
 	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
+	d.mu.Init(fs.Host)
 	out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID)
 	if n.InSnapshot() { // The kernel's cached listings have no timeout, so they suit no other directory.
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
@@ -108,7 +116,7 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 		return fuse.EBADF
 	}
 
-	d.mu.Lock()
+	_ = d.mu.Lock(context.Background()) // That context never ends.
 	defer d.mu.Unlock()
 
 	offset := in.Offset
@@ -123,7 +131,7 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 		return fs.Errno(err)
 	}
 
-	d.replyStart = d.replyEnd
+	d.replied = append(d.replied[:0], d.closestPosition(offset-dotEntries))
 	defer fs.Handles.Update(d, nil)
 
 	for {
@@ -149,7 +157,7 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 			d.pending = s
 			return fuse.OK
 		}
-		d.replyEnd = position{d.consumed, s.Name}
+		d.replied = append(d.replied, position{d.consumed, s.Name})
 	}
 }
 
@@ -161,13 +169,17 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 		current--
 	}
 
-	if d.next == nil || n != current {
+	path, err := fs.Inodes.Path(d.node)
+	if err != nil {
 		d.close()
-		path, err := fs.Inodes.Path(d.node)
-		if err != nil {
-			return nil // a removed directory is empty
+		if dfs.IsKind(err, dfs.NotFound) {
+			return nil // This mount has removed the directory, so it is empty.
 		}
+		return err
+	}
 
+	if d.next == nil || n != current || path != d.path {
+		d.close()
 		if fs.isReplaced(d.caller, d.node) {
 			// Do not list a replacement directory, because the kernel checked only the original's
 			// permissions.
@@ -175,10 +187,10 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 		}
 
 		d.generation = fs.Inodes.Generation()
-		d.replyEnd = d.closestPosition(n)
-		d.consumed = d.replyEnd.count
-		d.next, d.stop = iter.Pull2(
-			d.client.List(context.Background(), string(path), client.WithResumeAfter(d.replyEnd.name)))
+		start := d.closestPosition(n)
+		d.consumed = start.count
+		d.path = path
+		d.next = fuseclient.For(d.client).Entries(context.Background(), path, start.name)
 	}
 
 	for d.consumed < n {
@@ -191,7 +203,7 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 
 // closestPosition returns the last known position that is not beyond n entries.
 func (d *dirHandle) closestPosition(n uint64) position {
-	for _, p := range []position{d.replyEnd, d.replyStart} {
+	for _, p := range slices.Backward(d.replied) {
 		if p.count <= n {
 			return p
 		}
@@ -210,12 +222,16 @@ func (d *dirHandle) take() (*dfs.FileStatus, error) {
 		return nil, nil
 	}
 
-	s, err, ok := d.next()
+	s, err := d.next()
 	if err != nil {
 		d.close()
+		if dfs.IsKind(err, dfs.NotFound) {
+			// Another client may have renamed the directory, and libc takes ENOENT for the end.
+			return nil, ErrReplaced(d.path)
+		}
 		return nil, err
 	}
-	if !ok {
+	if s == nil {
 		return nil, nil
 	}
 
@@ -223,25 +239,15 @@ func (d *dirHandle) take() (*dfs.FileStatus, error) {
 	return s, nil
 }
 
-// close stops the iterator, whose coroutine would otherwise leak.
+// close ends the listing.
 func (d *dirHandle) close() {
-	if d.stop != nil {
-		d.stop()
-	}
 	d.next = nil
-	d.stop = nil
 	d.pending = nil
 	d.consumed = 0
 }
 
 // ReleaseDir implements fuse.RawFileSystem.
-func (fs *FS) ReleaseDir(in *fuse.ReleaseIn) {
-	if d, ok := fs.Handles.Remove(in.Fh).(*dirHandle); ok {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.close()
-	}
-}
+func (fs *FS) ReleaseDir(in *fuse.ReleaseIn) { fs.Handles.Remove(in.Fh) }
 
 // FsyncDir does nothing, because a directory change is durable when its call returns.
 func (fs *FS) FsyncDir(<-chan struct{}, *fuse.FsyncIn) fuse.Status { return fuse.OK }

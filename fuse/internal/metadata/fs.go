@@ -103,7 +103,7 @@ func New(cfg Config, profile Profile, caching Caching) *FS {
 	return &FS{
 		RawFileSystem: fuse.NewDefaultRawFileSystem(), Config: cfg, profile: profile, caching: caching,
 		Inodes: inodes, Handles: handle.NewTable(cfg.Recovery),
-		Leases:  kernelcache.NewTracker(inodes),
+		Leases:  kernelcache.NewTracker(cfg.Host, inodes),
 		Callers: identity.NewCallers(cfg.Client, cfg.AllowOther),
 	}
 }
@@ -116,6 +116,7 @@ func (fs *FS) RestoreNamespace(records *recovery.Records) {
 	fs.Inodes.Restore(records)
 	fs.Handles.Restore(records, recovery.KindDirHandle, func(nodeID uint64, c *recovery.Codec) handle.Handle {
 		d := &dirHandle{node: fs.Inodes.Get(nodeID)}
+		d.mu.Init(fs.Host)
 		d.Code(c)
 		if d.node == nil {
 			return nil

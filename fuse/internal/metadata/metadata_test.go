@@ -90,16 +90,14 @@ func testFill(t *testing.T) {
 // TestListingFails checks that an RPC error during a listing is returned and resets the iterator,
 // so that it is not mistaken for the end of the directory.
 func TestListingFails(t *testing.T) {
-	stops := 0
 	broken := func() *dirHandle {
 		l := &dirHandle{}
-		l.next = func() (*dfs.FileStatus, error, bool) {
+		l.next = func() (*dfs.FileStatus, error) {
 			if l.consumed < 2 {
-				return &dfs.FileStatus{Name: "f"}, nil, true
+				return &dfs.FileStatus{Name: "f"}, nil
 			}
-			return nil, dfs.Errorf(dfs.Unavailable, "list", "/", "the master is away"), true
+			return nil, dfs.Errorf(dfs.Unavailable, "list", "/", "the master is away")
 		}
-		l.stop = func() { stops++ }
 		return l
 	}
 
@@ -109,8 +107,8 @@ func TestListingFails(t *testing.T) {
 		_, err = l.take()
 	}
 
-	if !dfs.IsKind(err, dfs.Unavailable) || l.next != nil || l.consumed != 0 || stops != 1 {
-		t.Errorf("after %v the listing is at entry %d and was stopped %d times", err, l.consumed, stops)
+	if !dfs.IsKind(err, dfs.Unavailable) || l.next != nil || l.consumed != 0 {
+		t.Errorf("after %v the listing is at entry %d", err, l.consumed)
 	}
 }
 

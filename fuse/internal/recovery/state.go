@@ -22,7 +22,7 @@ import (
 
 // formatVersion must be raised whenever the layout of any record changes, because the binary may be
 // upgraded between a crash and the restart.
-const formatVersion = 12
+const formatVersion = 13
 
 // Kind identifies the layout of a record.
 type Kind uint8

@@ -14,16 +14,17 @@ import (
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/fuse/internal/sparse"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 )
 
-const (
-	// MaxFileBytes is the largest file that ext4 supports.
-	MaxFileBytes = 16 << 40
-	// minHoleBytes is the smallest extension of a file that becomes a gap.
-	minHoleBytes = 64 << 10
-	// maxGaps bounds the recovery record. At this number, a change first fills the smallest gap.
-	maxGaps = 1024
-)
+// MaxFileBytes is the largest file that ext4 supports.
+const MaxFileBytes = 16 << 40
+
+// minHoleBytes is the smallest extension of a file that becomes a gap.
+var minHoleBytes = host.NewLimit("staging.minHoleBytes", 64<<10, 256)
+
+// maxGaps bounds the recovery record. At this number, a change first fills the smallest gap.
+var maxGaps = host.NewLimit("staging.maxGaps", 1024, 3)
 
 // ErrDropped is the error of reading bytes that only an unfinished upload has; see Copy.Drop.
 var ErrDropped = dfs.Errorf(dfs.Stale, "read", "", "the bytes were uploaded and are no longer staged")
@@ -233,7 +234,7 @@ func (c *Copy) reshape(length int64, gaps sparse.Gaps, change func() error) erro
 
 // gapsAtLength returns the gaps that the copy has after its length has been changed.
 func (c *Copy) gapsAtLength(length int64) sparse.Gaps {
-	if length-c.length >= minHoleBytes {
+	if length-c.length >= int64(minHoleBytes.On(c.dir.host)) {
 		return c.gaps.With(sparse.Gap{Start: c.length, End: length})
 	}
 	return c.gaps.Without(length, math.MaxInt64)
@@ -368,7 +369,7 @@ func (t Content) Fetch(end int64) error {
 
 // limitGaps makes room for the two gaps that one change can add.
 func (t Content) limitGaps() error {
-	for c := t.Copy; len(c.gaps)+2 > maxGaps; {
+	for c := t.Copy; len(c.gaps)+2 > maxGaps.On(c.dir.host); {
 		smallest := slices.MinFunc(c.gaps, func(a, b sparse.Gap) int { return cmp.Compare(a.Length(), b.Length()) })
 		if err := t.fill(smallest); err != nil {
 			return err

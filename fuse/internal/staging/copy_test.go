@@ -33,7 +33,7 @@ func testCopyLikeASlice(t *testing.T) {
 		at := rng.IntN(len(want))
 		switch kind := rng.IntN(10); {
 		case step > 2000 && kind == 0:
-			resize(at + 1 + rng.IntN(2*minHoleBytes))
+			resize(at + 1 + rng.IntN(2*minHoleBytes.Default))
 			err = content.Truncate(int64(len(want)))
 		case kind == 1:
 			resize(len(want) + 10)
@@ -52,7 +52,7 @@ func testCopyLikeASlice(t *testing.T) {
 		if err != nil || end != io.EOF || !bytes.Equal(got[:n], want) {
 			t.Fatalf("step %d: the copy has %d wrong bytes: %v, %v", step, n, err, end)
 		}
-		if dir.Used() != copy.StoredBytes() || len(gaps) > maxGaps {
+		if dir.Used() != copy.StoredBytes() || len(gaps) > maxGaps.Default {
 			t.Fatalf("step %d: %d bytes are used for %d, with %d gaps", step, dir.Used(), copy.StoredBytes(), len(gaps))
 		}
 	}

@@ -28,15 +28,16 @@ import (
 )
 
 const (
-	// maxSpareFiles bounds the empty files that are kept for reuse. When an archive is unpacked,
-	// creating and removing a staging file per entry can cost more than all other work.
-	maxSpareFiles = 32
 	// maxPreservedNameBytes leaves space for a prefix and a suffix in a 255-byte file name.
 	maxPreservedNameBytes = 200
 	// reservedDiskBytes is the free space of the disk below which the directory counts as tight.
 	// Other programs need some, and so do the servers of a mount that runs its own.
 	reservedDiskBytes = 128 << 20
 )
+
+// maxSpareFiles bounds the empty files that are kept for reuse. When an archive is unpacked,
+// creating and removing a staging file per entry can cost more than all other work.
+var maxSpareFiles = host.NewLimit("staging.maxSpareFiles", 32, 1)
 
 // Dir is a staging directory. Several FUSE mounts may share one. Limit applies to the files of this
 // Dir together with its unsent files, and those that other mounts had left at the last count. It
@@ -277,7 +278,7 @@ func (d *Dir) discard(f *file) {
 	err := f.Truncate(0)
 
 	d.mu.Lock()
-	reuse := err == nil && !d.closed && len(d.spare) < maxSpareFiles
+	reuse := err == nil && !d.closed && len(d.spare) < maxSpareFiles.On(d.host)
 	if reuse {
 		d.spare = append(d.spare, f)
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // maxPreloaded bounds the preloaded versions of a mount, each of which can use a page of memory.
-const maxPreloaded = 128
+var maxPreloaded = host.NewLimit("version.maxPreloaded", 128, 1)
 
 var errOtherVersion = dfs.Errorf(dfs.Stale, "read", "", "the file has changed: open it again")
 
@@ -131,7 +131,7 @@ func (r *Reader) Preload(timeout time.Duration) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	if r.closed || r.preloaded != nil || r.source.preloaded.Load() >= maxPreloaded {
+	if r.closed || r.preloaded != nil || int(r.source.preloaded.Load()) >= maxPreloaded.On(r.source.Host) {
 		buffer.Free()
 		return nil
 	}
