@@ -20,7 +20,8 @@ type twoStores struct {
 
 func onTwoStores(t *testing.T, test func(context.Context, *twoStores)) {
 	onSlowConfig(t, Config{Workers: 1, WorkerBytes: 512 << 20, Jobs: true}, func(ctx context.Context, s *slowStore) {
-		set := store.Dataset{Dir: "set/%02d", File: "%06d", Files: 6 * job.TaskFiles, PerDir: job.TaskFiles, Size: 100}
+		perTask := job.TaskFiles.Default
+		set := store.Dataset{Dir: "set/%02d", File: "%06d", Files: 6 * perTask, PerDir: perTask, Size: 100}
 		hung, uri, err := s.AddStore("hung")
 		s.check(err)
 		s.check(hung.Declare(set))

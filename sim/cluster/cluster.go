@@ -264,6 +264,19 @@ func (c *Cluster) CrashMaster(i int) {
 	c.masters[i] = nil
 }
 
+// KillMaster is like CrashMaster, but only the process dies, so the disk keeps all writes.
+func (c *Cluster) KillMaster(i int) {
+	n := c.Masters[i]
+	n.Kill()
+	c.quorum.Killed(n.Name())
+	c.pebbles.stop(n, vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: c.World.Stream("pebble")})
+	c.masters[i] = nil
+}
+
+// LeadershipCheckedSince reports whether a master has successfully confirmed its leadership, with a
+// check that began at or after t.
+func (c *Cluster) LeadershipCheckedSince(t time.Duration) bool { return c.quorum.LastVerified() >= t }
+
 // Leader returns the index of the serving master, or -1 if there is none. After a partition,
 // several masters may briefly consider themselves the leader; Leader returns the first.
 func (c *Cluster) Leader() int {

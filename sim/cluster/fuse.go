@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -16,6 +17,7 @@ import (
 )
 
 const (
+	stagingDir    = "staging"
 	recoveryBytes = 1 << 20
 	// maxRestartDelay bounds the time that a supervisor takes to start another daemon.
 	maxRestartDelay = 200 * time.Millisecond
@@ -29,6 +31,7 @@ type FUSEConfig struct {
 	Root         dfs.Path
 	Dataset      bool // use the dataset profile
 	Passthrough  bool
+	Leases       bool // the kernel caches metadata under cache leases
 	StagingBytes int64
 	WriteType    dfs.WriteType
 	// Violated is called when the daemon breaks a rule of the FUSE protocol.
@@ -85,7 +88,8 @@ func (m *FUSEMount) startDaemon() error {
 
 	cfg := detached.Config{
 		Host: m.Daemon, Client: c, Kernel: notifier{m}, Log: m.c.log(m.Daemon), Root: m.cfg.Root,
-		Dataset: m.cfg.Dataset, StagingDir: "staging", StagingBytes: m.cfg.StagingBytes, Recovery: m.recovery,
+		Dataset: m.cfg.Dataset, StagingDir: stagingDir, StagingBytes: m.cfg.StagingBytes, Recovery: m.recovery,
+		Leases: m.cfg.Leases,
 	}
 	if m.cfg.Passthrough {
 		cfg.BackingFiles = &backingFiles{m: m, client: c, unclaimed: m.Kernel.Backings()}
@@ -96,6 +100,21 @@ func (m *FUSEMount) startDaemon() error {
 		m.Kernel.Attach(m.Daemon, fs)
 	}
 	return err
+}
+
+// StagedFiles returns the contents of the files in the staging directory, by name. It takes no
+// simulated time.
+func (m *FUSEMount) StagedFiles() map[string][]byte {
+	disk := m.Daemon.CloneDisk()
+	files := map[string][]byte{}
+	names, _ := disk.List(stagingDir) // The daemon may not have created it.
+	for _, name := range names {
+		if f, err := disk.Open(disk.PathJoin(stagingDir, name)); err == nil {
+			files[name], _ = io.ReadAll(f) // A copy of a disk has no faults.
+			_ = f.Close()
+		}
+	}
+	return files
 }
 
 // Crash kills the daemon, unless it is already dead, and soon starts another one. Like Node.Crash,
@@ -158,6 +177,12 @@ func (n notifier) ExtendLength(node uint64, length int64) {
 func (n notifier) DropEntry(parent uint64, name string) {
 	if n.m.Daemon.Alive() {
 		n.m.Kernel.DropEntry(parent, name)
+	}
+}
+
+func (n notifier) ExpireEntry(parent uint64, name string) {
+	if n.m.Daemon.Alive() {
+		n.m.Kernel.ExpireEntry(parent, name)
 	}
 }
 

@@ -79,9 +79,12 @@ func (c *Cluster) openState(n *world.Node) (inodestore.Store, error) {
 }
 
 // crash reverts the store of a crashed node to its last synced state.
-func (p *pebbleStores) crash(n *world.Node) {
+func (p *pebbleStores) crash(n *world.Node) { p.stop(n, vfs.CrashCloneCfg{}) }
+
+// stop closes the store of a node whose process has died, and keeps the writes that kept selects.
+func (p *pebbleStores) stop(n *world.Node, kept vfs.CrashCloneCfg) {
 	if s := p.open[n]; s != nil {
-		p.disks[n] = s.fs.CrashClone(vfs.CrashCloneCfg{})
+		p.disks[n] = s.fs.CrashClone(kept)
 		delete(p.open, n)
 		_ = s.Store.Close() // stops Pebble's goroutines; its last flush goes to the discarded file system
 	}

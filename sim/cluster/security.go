@@ -56,6 +56,9 @@ type tokenHost struct {
 	token string
 }
 
+// ShrunkLimit passes on the limits of the wrapped host; see host.Limit.
+func (h tokenHost) ShrunkLimit(name string) int { return (&host.Limit{Name: name}).On(h.Host) }
+
 // Dial implements host.Host.
 func (h tokenHost) Dial(target string, options ...grpc.DialOption) (host.Conn, error) {
 	conn, err := h.Host.Dial(target, options...)

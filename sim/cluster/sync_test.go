@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"testing"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 )
 
 const explicitInterval = 2 * time.Second
@@ -82,4 +84,31 @@ func TestDeposedLeaderServesNothingStale(t *testing.T) {
 		}
 	})
 	b.requireLength("/f", 2)
+}
+
+// TestSyncRemovesParentsOfAtomicWrite checks that the directories that an atomic write has created
+// in a bucket follow the store like any others.
+func TestSyncRemovesParentsOfAtomicWrite(t *testing.T) {
+	b := newTestCluster(t, 1, Config{Workers: 1})
+	bucket, uri, err := b.c.AddStore("bucket")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	bucket.MakeBucket()
+	b.step("mount", func(ctx context.Context) error {
+		return admin.For(b.client).Mount(ctx, admin.Mount{Path: "/m", URI: uri, SyncInterval: explicitInterval})
+	})
+	b.step("write", func(ctx context.Context) error {
+		return b.client.WriteFile(ctx, "/m/a/b/f", []byte("data"), client.WithAtomic(), client.WithParents())
+	})
+
+	bucket.RemoveAll("a")
+	b.advance(2 * explicitInterval)
+	b.step("list", func(ctx context.Context) error {
+		for s, err := range b.client.List(ctx, "/m") {
+			return cmp.Or(err, fmt.Errorf("%v remains, although another program has removed it", s))
+		}
+		return nil
+	})
 }

@@ -2,6 +2,7 @@ package kernel
 
 import (
 	"context"
+	"syscall"
 	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -13,12 +14,21 @@ import (
 type inode struct {
 	k       *Kernel
 	id      uint64
-	lookups uint64      // the count that FORGET will carry
-	refs    int         // dentries, open files and calls in progress
-	lock    *host.Mutex // i_rwsem
+	lookups uint64          // the count that FORGET will carry
+	refs    int             // dentries, children, open files and calls in progress
+	lock    *host.Semaphore // i_rwsem
 
-	size       int64 // i_size
-	modTime    time.Time
+	// parent and name are where the inode was last seen. It holds a reference to its parent.
+	parent *inode
+	name   string
+
+	// Only a directory has these.
+	dentries  map[string]*dentry
+	lookingUp map[string]*host.Mutex // serializes the lookups of one name
+
+	fileType   uint32    // the S_IFMT bits
+	attr       fuse.Attr // of the last reply, so the size may be out of date
+	size       int64     // i_size
 	validUntil time.Time
 	// statStale is set when a local change has invalidated the size and times, but not the mode.
 	statStale bool
@@ -39,19 +49,46 @@ type inode struct {
 	backing          *Backing // not nil while passthroughOpens is positive
 }
 
+// The weights with which an inode's semaphore acts as a reader-writer lock.
+const (
+	shared    = 1
+	exclusive = 1 << 20
+)
+
+func (k *Kernel) newInode(id uint64, mode uint32) *inode {
+	n := &inode{
+		k: k, id: id, fileType: mode & syscall.S_IFMT, lock: host.NewSemaphore(k.machine, exclusive),
+		pages: map[int64]*page{},
+	}
+	if n.isDir() {
+		n.dentries = map[string]*dentry{}
+		n.lookingUp = map[string]*host.Mutex{}
+	}
+
+	k.inodes[id] = n
+	return n
+}
+
+func (n *inode) isDir() bool { return n.fileType == syscall.S_IFDIR }
+
 // put drops a reference. The last one evicts the inode.
 func (n *inode) put() {
 	n.refs--
 	if n.refs == 0 {
 		delete(n.k.inodes, n.id)
 		n.k.forget(n.id, n.lookups)
+		if n.parent != nil {
+			n.parent.put()
+		}
 	}
 }
 
 // acquire takes the inode's lock.
-func (n *inode) acquire() (release func()) {
-	_ = n.lock.Lock(context.Background())
-	return n.lock.Unlock
+func (n *inode) acquire() (release func()) { return n.acquireAs(exclusive) }
+
+func (n *inode) acquireAs(weight int64) (release func()) {
+	_ = n.lock.Acquire(context.Background(), weight)
+	return func() { n.lock.Release(weight) }
 }
 
 func (n *inode) bumpVersion() {
@@ -64,7 +101,7 @@ func (n *inode) expired() bool { return !n.k.machine.Now().Before(n.validUntil) 
 func (n *inode) setAttributes(a *fuse.Attr, timeout time.Duration) {
 	n.bumpVersion()
 	n.size = int64(a.Size)
-	n.modTime = a.ModTime()
+	n.attr = *a
 	n.validUntil = n.k.machine.Now().Add(timeout)
 	n.statStale = false
 }
@@ -72,25 +109,30 @@ func (n *inode) setAttributes(a *fuse.Attr, timeout time.Duration) {
 // changeAttributes applies attributes that were requested at the given attribute version, and drops
 // the pages if the file has changed (fuse_change_attributes).
 func (n *inode) changeAttributes(a *fuse.Attr, timeout time.Duration, version uint64) {
+	if a.Mode&syscall.S_IFMT != n.fileType {
+		n.k.Violated("node %d has changed its type from %#o to %#o", n.id, n.fileType, a.Mode&syscall.S_IFMT)
+	}
 	if n.version > version || n.sizeUnstable {
 		return
 	}
 
-	oldSize, oldModTime := n.size, n.modTime
+	oldSize, oldModTime := n.size, n.attr.ModTime()
 	n.setAttributes(a, timeout)
 	if n.size != oldSize {
 		n.truncatePages(n.size)
 	}
-	if n.size != oldSize || !n.modTime.Equal(oldModTime) {
+	if n.size != oldSize || !n.attr.ModTime().Equal(oldModTime) {
 		n.invalidatePages(0)
 	}
 }
 
-// stat returns the size, and sends GETATTR if the cached one is invalid. The result is then the
-// reply's, even if the reply came too late to be cached. f may be nil.
-func (n *inode) stat(pid uint32, f *File) (size int64, err error) {
+// stat returns the attributes, and sends GETATTR if the cached ones are invalid. The result is then
+// the reply's, even if the reply came too late to be cached. f may be nil.
+func (n *inode) stat(pid uint32, f *File) (attr fuse.Attr, err error) {
 	if !n.expired() && !n.statStale {
-		return n.size, nil
+		attr = n.attr
+		attr.Size = uint64(n.size)
+		return attr, nil
 	}
 
 	var out fuse.AttrOut
@@ -105,11 +147,11 @@ func (n *inode) stat(pid uint32, f *File) (size int64, err error) {
 		return fs.GetAttr(nil, &in, &out)
 	})
 	if err != nil {
-		return 0, err
+		return attr, err
 	}
 
 	n.changeAttributes(&out.Attr, out.Timeout(), version)
-	return int64(out.Size), nil
+	return out.Attr, nil
 }
 
 // wrote records a write that ended at end (fuse_write_update_attr).
@@ -139,16 +181,20 @@ func (n *inode) truncate(pid uint32, f *File, size int64) error {
 		return fs.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: in}, &out)
 	})
 
-	oldSize := n.size
-	if err == nil {
-		n.setAttributes(&out.Attr, out.Timeout())
-	}
-
 	n.truncating = nil
 	truncating.Set()
+	if err == nil {
+		n.applySetAttr(&out)
+	}
+	return err
+}
+
+// applySetAttr applies the reply to a SETATTR. Only a new size drops the pages.
+func (n *inode) applySetAttr(out *fuse.AttrOut) {
+	oldSize := n.size
+	n.setAttributes(&out.Attr, out.Timeout())
 	if n.size != oldSize {
 		n.truncatePages(n.size)
 		n.invalidatePages(0)
 	}
-	return err
 }

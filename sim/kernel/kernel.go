@@ -6,8 +6,8 @@
 // default_permissions and parallel directory operations, without the writeback cache and without
 // atomic O_TRUNC. Comments name the corresponding kernel functions. Caches are evicted at random.
 //
-// The file system is one directory of regular files. Listings, permissions, signals and fcntl locks
-// are not modeled.
+// Paths are relative to the root and clean, such as "a/b". Symbolic links are never followed. All
+// processes run as root, and signals are not modeled.
 //
 // # Crashes
 //
@@ -59,9 +59,8 @@ type Kernel struct {
 
 	noOpen, noFlush bool // the daemon has replied ENOSYS to such a request
 
-	directory   *host.Semaphore        // the root's i_rwsem
-	lookups     map[string]*host.Mutex // serializes the lookups of one name
-	dentries    map[string]*dentry
+	root        *inode
+	renames     *host.Mutex // s_vfs_rename_mutex
 	inodes      map[uint64]*inode
 	attrVersion uint64
 
@@ -73,10 +72,12 @@ type Kernel struct {
 
 // New returns a kernel without a daemon. Its background work runs on machine, which must not crash.
 func New(machine host.Host) *Kernel {
-	return &Kernel{
-		machine: machine, directory: host.NewSemaphore(machine, exclusive), lookups: map[string]*host.Mutex{},
-		dentries: map[string]*dentry{}, inodes: map[uint64]*inode{}, backings: map[int32]*Backing{},
+	k := &Kernel{
+		machine: machine, renames: host.NewMutex(machine), inodes: map[uint64]*inode{}, backings: map[int32]*Backing{},
 	}
+	k.root = k.newInode(fuse.FUSE_ROOT_ID, syscall.S_IFDIR)
+	k.root.refs = 1
+	return k
 }
 
 // A handler calls one method of the file system. It runs again if the request is resent.
@@ -196,12 +197,30 @@ func (k *Kernel) ExtendLength(node uint64, length int64) {
 
 // DropEntry handles FUSE_NOTIFY_INVAL_ENTRY. It waits for the directory's lock.
 func (k *Kernel) DropEntry(parent uint64, name string) {
-	if parent != fuse.FUSE_ROOT_ID {
+	k.changeEntries(parent, func(dir *inode) { dir.dropDentry(name) })
+}
+
+// ExpireEntry is like DropEntry with FUSE_EXPIRE_ONLY, which only ends the name's timeout.
+func (k *Kernel) ExpireEntry(parent uint64, name string) {
+	k.changeEntries(parent, func(dir *inode) {
+		if d := dir.dentries[name]; d != nil {
+			d.validUntil = time.Time{}
+			dir.statStale = true
+		}
+	})
+}
+
+func (k *Kernel) changeEntries(parent uint64, change func(dir *inode)) {
+	dir := k.inodes[parent]
+	if dir == nil {
 		return
 	}
-	k.await("drop-entry", func() {
-		defer k.lockDirectory(exclusive)()
-		k.dropDentry(name)
+
+	dir.refs++
+	k.await("invalidate-entry", func() {
+		defer dir.put()
+		defer dir.acquire()()
+		change(dir)
 	})
 }
 

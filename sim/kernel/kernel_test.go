@@ -32,7 +32,7 @@ func (fs *oneFile) note(format string, args ...any) {
 }
 
 func (fs *oneFile) attributes() fuse.Attr {
-	return fuse.Attr{Size: uint64(len(fs.data)), Mtime: fs.modTime}
+	return fuse.Attr{Mode: syscall.S_IFREG, Size: uint64(len(fs.data)), Mtime: fs.modTime}
 }
 
 func (fs *oneFile) Lookup(_ <-chan struct{}, _ *fuse.InHeader, _ string, out *fuse.EntryOut) fuse.Status {

@@ -3,6 +3,9 @@ package kernel
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -11,11 +14,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 )
 
-// The weights with which the directory's semaphore acts as a reader-writer lock.
-const (
-	shared    = 1
-	exclusive = 1 << 20
-)
+// This file has the cache of names, and the path walk.
 
 // One path walk in dentryEvictionOdds finds that its name has been evicted.
 const dentryEvictionOdds = 12
@@ -34,6 +33,11 @@ type walk struct {
 	locked     bool // the caller holds the directory's lock
 }
 
+func (w walk) holdingLock() walk {
+	w.locked = true
+	return w
+}
+
 // retryStale calls attempt, and once more without cached names if it fails with ESTALE.
 func (k *Kernel) retryStale(attempt func(w walk) error) error {
 	w := walk{k: k, pid: k.newPID()}
@@ -45,57 +49,111 @@ func (k *Kernel) retryStale(attempt func(w walk) error) error {
 	return err
 }
 
-func (k *Kernel) lockDirectory(weight int64) (unlock func()) {
-	_ = k.directory.Acquire(context.Background(), weight)
-	return func() { k.directory.Release(weight) }
+// at runs a system call on the inode of a path.
+func (k *Kernel) at(path string, do func(n *inode, pid uint32) error) error {
+	return k.retryStale(func(w walk) error {
+		n, err := w.resolve(path)
+		if err != nil {
+			return err
+		}
+		defer n.put()
+		return do(n, w.pid)
+	})
 }
 
-// resolve returns the inode of a name, with a reference that the caller must put.
-func (w walk) resolve(name string) (*inode, error) {
-	k := w.k
-	if d := k.dentries[name]; d != nil && d.inode.refs == 1 && k.evicts(dentryEvictionOdds) {
-		k.dropDentry(name)
-	}
-
-	if d := k.dentries[name]; d != nil {
-		d.inode.refs++
-		if w.isValid(name, d) {
-			return d.inode, nil
+// inParent runs a system call on the last name of a path, with its directory locked.
+func (k *Kernel) inParent(path string, do func(w walk, dir *inode, name string) error) error {
+	return k.retryStale(func(w walk) error {
+		dir, name, err := w.resolveParent(path)
+		if err != nil {
+			return err
 		}
-		if k.dentries[name] == d {
-			k.dropDentry(name)
-		}
-		d.inode.put()
+		defer dir.put()
+		defer dir.acquire()()
+		return do(w.holdingLock(), dir, name)
+	})
+}
+
+// resolve returns the inode of a path, with a reference that the caller must put.
+func (w walk) resolve(path string) (*inode, error) {
+	if path == "" {
+		w.k.root.refs++
+		return w.k.root, nil
 	}
 
-	if !w.locked {
-		defer k.lockDirectory(shared)()
-	}
-	if k.lookups[name] == nil {
-		k.lookups[name] = host.NewMutex(k.machine)
-	}
-	_ = k.lookups[name].Lock(context.Background())
-	defer k.lookups[name].Unlock()
-
-	if d := k.dentries[name]; d != nil { // A concurrent lookup has finished.
-		d.inode.refs++
-		if w.isValid(name, d) {
-			return d.inode, nil
-		}
-		d.inode.put()
-		k.dropDentry(name)
-	}
-
-	version := k.attrVersion
-	out, err := w.lookup(name)
+	dir, name, err := w.resolveParent(path)
 	if err != nil {
 		return nil, err
 	}
-	return k.enter(name, &out, version), nil
+	defer dir.put()
+	return w.child(dir, name)
 }
 
-func (w walk) lookup(name string) (out fuse.EntryOut, err error) {
-	err = w.k.call("LOOKUP", fuse.FUSE_ROOT_ID, w.pid, func(fs fuse.RawFileSystem, h fuse.InHeader) fuse.Status {
+// resolveParent is like resolve for the directory of a path. It also returns the last name.
+func (w walk) resolveParent(path string) (dir *inode, name string, err error) {
+	slash := strings.LastIndexByte(path, '/')
+	dir, err = w.resolve(path[:max(slash, 0)])
+	if err != nil {
+		return nil, "", err
+	}
+	if !dir.isDir() {
+		dir.put()
+		return nil, "", syscall.ENOTDIR
+	}
+	return dir, path[slash+1:], nil
+}
+
+// child is like resolve for one name in a directory.
+func (w walk) child(dir *inode, name string) (*inode, error) {
+	k := w.k
+	if d := dir.dentries[name]; d != nil && d.inode.refs == 1 && k.evicts(dentryEvictionOdds) {
+		dir.dropDentry(name)
+	}
+	if n := w.cachedChild(dir, name); n != nil {
+		return n, nil
+	}
+
+	if !w.locked {
+		defer dir.acquireAs(shared)()
+	}
+	if dir.lookingUp[name] == nil {
+		dir.lookingUp[name] = host.NewMutex(k.machine)
+	}
+	_ = dir.lookingUp[name].Lock(context.Background())
+	defer dir.lookingUp[name].Unlock()
+
+	if n := w.cachedChild(dir, name); n != nil { // A concurrent lookup has finished.
+		return n, nil
+	}
+
+	version := k.attrVersion
+	out, err := w.lookup(dir, name)
+	if err != nil {
+		return nil, err
+	}
+	return dir.enter(name, &out, version), nil
+}
+
+// cachedChild is like child, but returns nil if the name is not cached, or is no longer valid.
+func (w walk) cachedChild(dir *inode, name string) *inode {
+	d := dir.dentries[name]
+	if d == nil {
+		return nil
+	}
+
+	d.inode.refs++
+	if w.isValid(dir, name, d) {
+		return d.inode
+	}
+	if dir.dentries[name] == d {
+		dir.dropDentry(name)
+	}
+	d.inode.put()
+	return nil
+}
+
+func (w walk) lookup(dir *inode, name string) (out fuse.EntryOut, err error) {
+	err = w.k.call("LOOKUP", dir.id, w.pid, func(fs fuse.RawFileSystem, h fuse.InHeader) fuse.Status {
 		out = fuse.EntryOut{}
 		return fs.Lookup(nil, &h, name, &out)
 	})
@@ -103,14 +161,14 @@ func (w walk) lookup(name string) (out fuse.EntryOut, err error) {
 }
 
 // isValid reports whether a cached name still leads to its inode (fuse_dentry_revalidate).
-func (w walk) isValid(name string, d *dentry) bool {
+func (w walk) isValid(dir *inode, name string, d *dentry) bool {
 	k := w.k
 	if !w.revalidate && k.machine.Now().Before(d.validUntil) {
 		return true
 	}
 
 	version := k.attrVersion
-	out, err := w.lookup(name)
+	out, err := w.lookup(dir, name)
 	if err != nil {
 		return false
 	}
@@ -125,122 +183,83 @@ func (w walk) isValid(name string, d *dentry) bool {
 	return true
 }
 
-// enter caches a reply's name and inode (fuse_iget), and returns the inode with a reference.
+// inodeOf counts a lookup of a reply's inode (fuse_iget), and returns the inode with a reference.
 // version is the attribute version from before the request.
-func (k *Kernel) enter(name string, out *fuse.EntryOut, version uint64) *inode {
+func (k *Kernel) inodeOf(out *fuse.EntryOut, version uint64) *inode {
 	n := k.inodes[out.NodeId]
 	if n == nil {
-		n = &inode{k: k, id: out.NodeId, lock: host.NewMutex(k.machine), pages: map[int64]*page{}}
-		k.inodes[n.id] = n
+		n = k.newInode(out.NodeId, out.Mode)
 	}
 
 	n.lookups++
-	n.refs += 2 // for the dentry and the caller
+	n.refs++
 	n.changeAttributes(&out.Attr, out.AttrTimeout(), version)
-	k.dropDentry(name)
-	k.dentries[name] = &dentry{inode: n, validUntil: k.machine.Now().Add(out.EntryTimeout())}
 	return n
 }
 
-func (k *Kernel) dropDentry(name string) {
-	if d := k.dentries[name]; d != nil {
-		delete(k.dentries, name)
+// enter is like inodeOf, and also caches the inode under a name in the directory n.
+func (n *inode) enter(name string, out *fuse.EntryOut, version uint64) *inode {
+	child := n.k.inodeOf(out, version)
+	validUntil := n.k.machine.Now().Add(out.EntryTimeout())
+	if child.isDir() { // A directory has only one name (d_splice_alias).
+		child.detach()
+	}
+
+	n.attach(name, child, validUntil)
+	return child
+}
+
+// attach caches a name in the directory n, in place of any other inode's.
+func (n *inode) attach(name string, child *inode, validUntil time.Time) {
+	child.refs++
+	n.refs++
+	n.dropDentry(name)
+	n.dentries[name] = &dentry{inode: child, validUntil: validUntil}
+
+	if child.parent != nil {
+		child.parent.put()
+	}
+	child.parent, child.name = n, name
+}
+
+// detach removes the inode's latest name from the cache, but keeps the names below it. It returns
+// the end of that name's timeout. The caller holds a reference.
+func (n *inode) detach() (validUntil time.Time) {
+	if n.parent == nil {
+		return validUntil
+	}
+
+	d := n.parent.dentries[n.name]
+	if d == nil || d.inode != n {
+		return validUntil
+	}
+	delete(n.parent.dentries, n.name)
+	n.put()
+	return d.validUntil
+}
+
+// dropDentry removes a name of the directory n from the cache, with all names below it
+// (d_invalidate).
+func (n *inode) dropDentry(name string) {
+	if d := n.dentries[name]; d != nil {
+		delete(n.dentries, name)
+		d.inode.dropDentries()
 		d.inode.put()
 	}
 }
+
+func (n *inode) dropDentries() {
+	for _, name := range slices.Sorted(maps.Keys(n.dentries)) {
+		n.dropDentry(name)
+	}
+}
+
+// DropCaches removes a name in the root directory from the cache, with all names below it.
+func (k *Kernel) DropCaches(name string) { k.root.dropDentry(name) }
 
 func (k *Kernel) forget(node, lookups uint64) {
 	k.submit("FORGET", node, 0, func(fs fuse.RawFileSystem, _ fuse.InHeader) fuse.Status {
 		fs.Forget(node, lookups)
 		return fuse.OK
 	})
-}
-
-// Stat is stat(2). It returns the file's length.
-func (k *Kernel) Stat(name string) (size int64, err error) {
-	err = k.retryStale(func(w walk) error {
-		n, err := w.resolve(name)
-		if err != nil {
-			return err
-		}
-		defer n.put()
-		size, err = n.stat(w.pid, nil)
-		return err
-	})
-	return size, err
-}
-
-// Unlink is unlink(2).
-func (k *Kernel) Unlink(name string) error {
-	return k.retryStale(func(w walk) error {
-		defer k.lockDirectory(exclusive)()
-		w.locked = true
-		n, err := w.resolve(name)
-		if err != nil {
-			return err
-		}
-		defer n.put()
-		defer n.acquire()()
-
-		err = k.call("UNLINK", fuse.FUSE_ROOT_ID, w.pid, func(fs fuse.RawFileSystem, h fuse.InHeader) fuse.Status {
-			return fs.Unlink(nil, &h, name)
-		})
-		if err == nil {
-			n.bumpVersion()
-			n.statStale = true
-		}
-		if err == nil || errors.Is(err, syscall.ENOENT) {
-			k.dropDentry(name)
-		}
-		return err
-	})
-}
-
-// Rename is rename(2).
-func (k *Kernel) Rename(from, to string) error {
-	return k.retryStale(func(w walk) error {
-		defer k.lockDirectory(exclusive)()
-		w.locked = true
-		source, err := w.resolve(from)
-		if err != nil {
-			return err
-		}
-		defer source.put()
-		defer source.acquire()()
-
-		target, err := w.resolve(to)
-		switch {
-		case err == nil && target == source:
-			target.put()
-			return nil
-		case err == nil:
-			defer target.put()
-			defer target.acquire()()
-		case !errors.Is(err, syscall.ENOENT):
-			return err
-		}
-
-		err = k.call("RENAME", fuse.FUSE_ROOT_ID, w.pid, func(fs fuse.RawFileSystem, h fuse.InHeader) fuse.Status {
-			return fs.Rename(nil, &fuse.RenameIn{InHeader: h, Newdir: fuse.FUSE_ROOT_ID}, from, to)
-		})
-		if err != nil {
-			return err
-		}
-
-		if target != nil {
-			target.bumpVersion()
-			target.statStale = true
-		}
-		source.statStale = true
-		k.moveDentry(from, to)
-		return nil
-	})
-}
-
-func (k *Kernel) moveDentry(from, to string) {
-	k.dropDentry(to)
-	if d := k.dentries[from]; d != nil {
-		delete(k.dentries, from)
-		k.dentries[to] = d
-	}
 }

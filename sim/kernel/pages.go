@@ -80,7 +80,7 @@ func (n *inode) readPages(f *File, first, limit int64) error {
 	}
 
 	version := n.k.attrVersion
-	data, err := f.sendRead(first*PageBytes, len(pages)*PageBytes)
+	data, err := f.sendRead(first*PageBytes, len(pages)*PageBytes, 0)
 	end := first*PageBytes + int64(len(data))
 	short := err == nil && len(data) < len(pages)*PageBytes
 	if short && end < n.size && version >= n.version && !n.sizeUnstable {
@@ -248,6 +248,24 @@ func (n *inode) truncatePages(size int64) {
 			delete(n.pages, index)
 		} else if p != nil {
 			clear(p.data[size%PageBytes:])
+		}
+	}
+}
+
+// zeroPages clears the cached bytes of a range (truncate_pagecache_range).
+func (n *inode) zeroPages(start, end int64) {
+	for _, index := range n.pageIndexes() {
+		from := max(start-index*PageBytes, 0)
+		to := min(end-index*PageBytes, PageBytes)
+		if from >= to {
+			continue
+		}
+
+		p := n.unlockedPage(index)
+		if to-from == PageBytes {
+			delete(n.pages, index)
+		} else if p != nil {
+			clear(p.data[from:to])
 		}
 	}
 }

@@ -45,6 +45,11 @@ func (fs *FS) Synced() *FS { return &FS{root: fs.root.syncedCopy()} }
 // Clone returns a copy with the same synced and unsynced state, and without locks.
 func (fs *FS) Clone() *FS { return &FS{root: fs.root.clone(map[*node]*node{})} }
 
+// FlipBit flips a bit in the first occurrence of pattern in any file, in its synced contents too.
+func (fs *FS) FlipBit(pattern []byte) (path string, offset int64, found bool) {
+	return fs.root.flipBit("", pattern)
+}
+
 func pathError(name string, err error) error { return &os.PathError{Op: "open", Path: name, Err: err} }
 
 // parent returns the directory that contains the last component of name, and that component. The

@@ -1,7 +1,9 @@
 package memfs
 
 import (
+	"bytes"
 	"maps"
+	"path"
 	"slices"
 	"strings"
 )
@@ -147,4 +149,29 @@ func (n *node) syncedCopy() *node {
 
 	dir.sync()
 	return dir
+}
+
+// flipBit implements FS.FlipBit for n, whose path is name, and its descendants.
+func (n *node) flipBit(name string, pattern []byte) (_ string, offset int64, found bool) {
+	if n.isDir() {
+		for _, child := range slices.Sorted(maps.Keys(n.entries)) {
+			if hit, offset, found := n.entries[child].flipBit(path.Join(name, child), pattern); found {
+				return hit, offset, true
+			}
+		}
+		return "", 0, false
+	}
+
+	data := make([]byte, n.size())
+	n.read(data, 0)
+	at := bytes.Index(data, pattern)
+	if at < 0 {
+		return "", 0, false
+	}
+
+	n.write([]byte{data[at] ^ 1}, at)
+	if n.body != nil && at < len(n.synced) {
+		n.synced[at] ^= 1
+	}
+	return name, int64(at), true
 }

@@ -184,7 +184,7 @@ func statShared(ctx context.Context, u *user.User) error {
 // TestModelTracksOperations checks that the user's model matches the cluster after every kind of
 // operation, and that no outcome is indeterminate without faults.
 func TestModelTracksOperations(t *testing.T) {
-	r := inClusterFor(t, 2, 2*time.Minute, func(ctx context.Context, u *user.User) {
+	r := inClusterFor(t, 2, 10*time.Minute, func(ctx context.Context, u *user.User) {
 		ok(t, ops.ByName["write"](ctx, u))
 		if f := u.Tree.File("/own/99/1"); f == nil || f.Size != 5000 || f.Name != "/own/99/1" {
 			t.Fatalf("after a write: %v", u.Tree.Files())

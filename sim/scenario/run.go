@@ -66,6 +66,7 @@ func Run(ctx context.Context, s *spec.Scenario, o Options) (*measure.Report, err
 	w := world.New(o.Seed)
 	w.CPU, w.CopyMessages = world.DefaultCPU, o.copyMessages
 	w.EnableBuggify(s.Buggify)
+	w.ShrinkLimits(s.Limits)
 	r := newRun(s, w, o)
 	defer r.Cluster.Close()
 

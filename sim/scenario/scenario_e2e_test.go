@@ -16,7 +16,7 @@ import (
 // TestSweep checks that a short sweep passes, covers the basic operations, is independent of
 // concurrency, and finds an injected violation.
 func TestSweep(t *testing.T) {
-	const seeds = 32 // enough for every profile
+	const seeds = 40 // enough for every profile
 	var told []uint64
 	o := SweepOptions{First: 1, Count: seeds, Jobs: 2}
 	w, err := RunSweep(t.Context(), o, func(one Outcome) { told = append(told, one.Seed) })

@@ -72,7 +72,24 @@ func (r *run) runOperation(ctx context.Context, u *user.User, name string) {
 		r.Violations.Report("workload", "client %d: %s failed in a run without faults: %v", u.ID, name, err)
 	}
 
+	if bounded.Err() != nil && r.mustHaveRecovered(name) {
+		r.Violations.Report("liveness", "client %d: %s still hangs %v after the last fault: %v",
+			u.ID, name, recoveryTime, err)
+	}
+
 	if r.Spec.Settle > 0 && r.World.Sched.Elapsed()-u.Audited >= user.AuditInterval {
 		u.AuditReplicas()
 	}
+}
+
+// recoveryTime is how long after the last fault an operation may still be waiting. It covers the
+// longest backoff of a client, the expiry of a lock's lease, and the loss of a worker.
+const recoveryTime = 40 * time.Second
+
+// mustHaveRecovered reports whether an operation has no more reason to wait. Jobs retry for
+// minutes, and a write may wait for space for as long as it has time.
+func (r *run) mustHaveRecovered(operation string) bool {
+	healed := min(r.Faults.Until, r.Spec.Duration)
+	return r.Spec.Settle > 0 && r.World.Sched.Elapsed() >= healed+recoveryTime && !spec.RunsJobs(operation) &&
+		r.Spec.WorkerCache == 0 && r.Spec.Store.Unlimited()
 }

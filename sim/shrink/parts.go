@@ -21,6 +21,7 @@ func (x *search) rounds() bool {
 		x.list("buggify points", len(x.best.Scenario.Buggify), func(s *spec.Scenario, from, to int) {
 			s.Buggify = slices.Delete(s.Buggify, from, to)
 		})
+		x.dropKeys("limits", func(s *spec.Scenario) *map[string]int { return &s.Limits })
 		x.list("jobs", len(x.best.Scenario.Jobs), func(s *spec.Scenario, from, to int) {
 			s.Jobs = slices.Delete(s.Jobs, from, to)
 		})
@@ -78,18 +79,22 @@ func (x *search) groups() {
 	}
 }
 
-// keys shrinks a map of weights, such as the operation mix. It removes the entries that the failure
-// does not need, and tries to set the remaining weights to 1.
-func (x *search) keys(what string, of func(*spec.Scenario) *map[string]int) {
-	names := func(s *spec.Scenario) []string { return slices.Sorted(maps.Keys(*of(s))) }
-	x.list(what, len(names(x.best.Scenario)), func(s *spec.Scenario, from, to int) {
-		for _, name := range names(s)[from:to] {
+// dropKeys removes the entries of a map that the failure does not need.
+func (x *search) dropKeys(what string, of func(*spec.Scenario) *map[string]int) {
+	x.list(what, len(*of(x.best.Scenario)), func(s *spec.Scenario, from, to int) {
+		for _, name := range slices.Sorted(maps.Keys(*of(s)))[from:to] {
 			delete(*of(s), name)
 		}
 	})
+}
+
+// keys shrinks a map of weights, such as the operation mix. It removes the entries that the failure
+// does not need, and tries to set the remaining weights to 1.
+func (x *search) keys(what string, of func(*spec.Scenario) *map[string]int) {
+	x.dropKeys(what, of)
 
 	alike := func(s *spec.Scenario) {
-		for _, name := range names(s) {
+		for name := range *of(s) {
 			(*of(s))[name] = 1
 		}
 	}

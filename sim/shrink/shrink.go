@@ -179,6 +179,7 @@ func (r *Result) Summary() string {
 	count("faults", len(a.Faults), len(b.Faults))
 	count("groups", len(a.Groups), len(b.Groups))
 	count("buggify points", len(a.Buggify), len(b.Buggify))
+	count("limits", len(a.Limits), len(b.Limits))
 	count("kinds of operations", len(a.Mix), len(b.Mix))
 	count("write types", len(a.WriteTypes), len(b.WriteTypes))
 	count("clients", a.Clients, b.Clients)

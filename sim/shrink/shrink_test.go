@@ -138,7 +138,8 @@ workerLostAfter: 9s
 snapshotEntries: 900
 costScale: 2
 recoverWithin: 5s
-buggify: [a worker refuses to persist a file, a journal entry is closed early]
+buggify: [a worker refuses to persist a file, a journal entry is proposed late]
+limits: {persister.PageSize: 2, blockio.ListPageEntries: 3}
 groups:
   - {name: one, weight: 1, rate: 1, mix: {read: 2, scan: 1}}
   - {name: two, weight: 1, rate: 2, batch: 3, hot: {files: 2, share: 0.5}, mix: {write: 4, stat: 1}}

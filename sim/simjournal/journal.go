@@ -33,6 +33,7 @@ func (m *Member) VerifyLeader(ctx context.Context) error {
 	}
 
 	term := m.s.term
+	began := m.q.w.Sched.Elapsed()
 	m.round++
 	round := m.round
 	m.notify()
@@ -45,6 +46,9 @@ func (m *Member) VerifyLeader(ctx context.Context) error {
 	})
 	if err == nil && !leads() {
 		err = m.notLeader(op)
+	}
+	if err == nil {
+		m.q.lastVerified = max(m.q.lastVerified, began)
 	}
 	return err
 }

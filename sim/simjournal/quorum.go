@@ -88,6 +88,8 @@ type Quorum struct {
 	stores  map[string]*store
 	live    map[string]*Member
 	nodes   map[string]*world.Node
+
+	lastVerified time.Duration // see LastVerified
 }
 
 // NewQuorum returns a cluster with the given initial members, none of which is running.
@@ -293,6 +295,17 @@ func (q *Quorum) HasLearner() bool {
 		return q.stores[m.ID] == nil || q.stores[m.ID].learner
 	})
 }
+
+// Killed is like Crashed after world.Node.Kill: the member keeps its whole log.
+func (q *Quorum) Killed(id string) {
+	if s := q.stores[id]; s != nil {
+		s.synced = s.last()
+	}
+	q.Crashed(id)
+}
+
+// LastVerified returns when the latest successful call of VerifyLeader on any member began.
+func (q *Quorum) LastVerified() time.Duration { return q.lastVerified }
 
 // Crashed discards a member's unsynced state after its process has crashed. Call it after
 // world.Node.Crash.

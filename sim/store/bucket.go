@@ -35,6 +35,9 @@ type bucketHandle struct {
 // WritesSymlinks implements ufs.SymlinkWriter.
 func (bucketHandle) WritesSymlinks() {}
 
+// CanSplice implements ufs.Splicer.
+func (bucketHandle) CanSplice() bool { return true }
+
 // symlinkObject returns a symbolic link in a bucket. Unlike one in a file system, it has content.
 func symlinkObject(target string) *node {
 	data := make([]byte, ufs.SymlinkObjectBytes)
@@ -115,9 +118,9 @@ func (b objects) List(ctx context.Context, q objectstore.Query) (page objectstor
 		return !strings.HasPrefix(o.Key, q.Prefix) || o.Key <= q.Token
 	})
 	slices.SortFunc(page.Objects, func(a, b objectstore.Object) int { return strings.Compare(a.Key, b.Key) })
-	if len(page.Objects) > q.Limit {
-		page.Objects = page.Objects[:q.Limit]
-		page.Next = page.Objects[q.Limit-1].Key
+	if limit := min(q.Limit, b.h.pageEntries()); len(page.Objects) > limit {
+		page.Objects = page.Objects[:limit]
+		page.Next = page.Objects[limit-1].Key
 	}
 	return page, err
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -74,6 +75,9 @@ func (h *handle) request(ctx context.Context, kind Request, path string, do func
 	if err == nil {
 		err = do()
 	}
+	if err == nil && kind.mutates() && h.s.onChange != nil {
+		h.s.onChange(h.n)
+	}
 	if err := h.wait(ctx, back); err != nil {
 		return dfs.Wrap(err, kind.String(), path)
 	}
@@ -90,7 +94,15 @@ func (h *handle) Stat(ctx context.Context, path string) (e ufs.Entry, err error)
 	return e, err
 }
 
-const listPage = 1000
+// listPage is the number of entries in one response to a listing.
+var listPage = host.NewLimit("store.listPage", 1000, 1)
+
+func (h *handle) pageEntries() int {
+	if h.n == nil {
+		return listPage.Default
+	}
+	return listPage.On(h.n)
+}
 
 // List implements ufs.Store. Each page is one request, and a failed page ends the listing.
 // Concurrent changes may or may not be visible.
@@ -99,7 +111,7 @@ func (h *handle) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 		for {
 			var entries []ufs.Entry
 			err := h.request(ctx, List, dir, func() (err error) {
-				entries, err = h.s.files.page(dir, after, listPage)
+				entries, err = h.s.files.page(dir, after, h.pageEntries())
 				return err
 			})
 			if err != nil {
@@ -113,7 +125,7 @@ func (h *handle) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entr
 				}
 			}
 
-			if len(entries) < listPage {
+			if len(entries) < h.pageEntries() {
 				return
 			}
 			after = entries[len(entries)-1].Name

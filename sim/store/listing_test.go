@@ -13,7 +13,7 @@ import (
 // removes them, and includes a file added ahead of the cursor.
 func TestListWhileRemoving(t *testing.T) {
 	s, _ := empty(t, Model{})
-	const files = 2*listPage + 500
+	files := 2*listPage.Default + 500
 	if err := s.Declare(Dataset{Dir: "d", File: "f%05d", Files: files}); err != nil {
 		t.Fatal(err)
 	}

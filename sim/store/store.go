@@ -26,9 +26,12 @@
 package store
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
+	"math"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/sim/sched"
@@ -52,6 +55,8 @@ type Store struct {
 	counts Counts
 	below  map[string]*uint64 // see CountBelow
 	sent   map[string]*int64  // see CountReadBytes
+
+	onChange func(by *world.Node) // see OnChange; may be nil
 
 	noSymlinks   bool // see OmitSymlinks
 	renewsCopies bool // see RenewCopies
@@ -116,6 +121,30 @@ func (s *Store) Put(path string, id content.ID, size int64) error {
 	return s.files.put("put", path, &node{id: id, size: size, mode: 0o644, modTime: s.clock()})
 }
 
+// RemoveAll removes the tree at path, bypassing Forebay. It takes no virtual time.
+func (s *Store) RemoveAll(path string) {
+	paths := []string{path}
+	s.Walk(path, func(path string, _ ufs.Entry, _ []byte) { paths = append(paths, path) })
+	for _, path := range slices.Backward(paths) {
+		_ = s.files.remove(path) // In a bucket, a directory may have vanished with its last entry.
+	}
+}
+
+// Walk calls visit for all entries below dir, parents first, with the contents of files. It omits
+// temporary objects, and takes no virtual time.
+func (s *Store) Walk(dir string, visit func(path string, e ufs.Entry, data []byte)) {
+	entries, _ := s.files.page(dir, "", math.MaxInt) // Only an existing directory has entries.
+	for _, e := range entries {
+		path := ufs.Join(dir, e.Name)
+		data := make([]byte, e.Size)
+		s.files.get(path).fill(data, 0)
+		visit(path, e, data)
+		if e.Dir {
+			s.Walk(path, visit)
+		}
+	}
+}
+
 // Tamper gives a file other content without changing its length or fingerprint, as an edit of a
 // gateway's backing file does. It ignores a missing file.
 func (s *Store) Tamper(path string, id content.ID) {
@@ -173,9 +202,25 @@ func (s *Store) HasContent(path string, id content.ID, size int64) bool {
 	return n.id == id
 }
 
+// Holds is like HasContent for any bytes.
+func (s *Store) Holds(path string, data []byte) bool {
+	n := s.files.get(path)
+	if n == nil || n.dir || n.size != int64(len(data)) {
+		return false
+	}
+	if n.data != nil {
+		return bytes.Equal(n.data, data)
+	}
+	return n.id.FirstMismatch(data, 0) < 0
+}
+
 // OnAppear makes the store call f with the path of each file that it has just written, and with the
 // target of each rename. It replaces any earlier function. f must not block.
 func (s *Store) OnAppear(f func(path string)) { s.files.onAppear = f }
+
+// OnChange makes the store call f whenever it has applied a node's mutation, before the node gets
+// the response. It replaces any earlier function. f may be nil, and must not block.
+func (s *Store) OnChange(f func(by *world.Node)) { s.onChange = f }
 
 // Counts returns the store's counters.
 func (s *Store) Counts() Counts { return s.counts }

@@ -77,7 +77,6 @@ func (r *reader) Close() error { return nil }
 
 // writer buffers one file until Commit. It is not safe for concurrent use.
 type writer struct {
-	ufs.NoSplice
 	h    *handle
 	ctx  context.Context
 	path string
@@ -108,6 +107,31 @@ func (w *writer) Write(p []byte) (int, error) {
 		taken += len(next)
 	}
 	return taken, nil
+}
+
+// Splice implements ufs.Writer. Only a bucket copies ranges of its objects.
+func (w *writer) Splice(e ufs.Extent) (bool, error) {
+	if !w.h.s.files.bucket || e.Path == "" {
+		return false, nil
+	}
+	if w.prepared != nil || w.done {
+		return false, ufs.ErrWriterState("write", w.path)
+	}
+
+	data := make([]byte, e.Length)
+	err := w.h.request(w.ctx, Open, e.Path, func() error {
+		n := w.h.s.files.get(e.Path)
+		end := e.Offset + e.Length
+		if n == nil || n.fingerprint() != e.Fingerprint || n.size < end || (e.Last && n.size > end) {
+			return dfs.Errorf(dfs.Stale, "copy", e.Path, "the object has changed")
+		}
+		n.fill(data, e.Offset)
+		return nil
+	})
+	if err == nil {
+		w.sink.add(data)
+	}
+	return err == nil, err
 }
 
 // Rewrite implements ufs.Writer. A model whose fingerprints come late cannot rewrite, so that both

@@ -81,7 +81,7 @@ func (b bucketHandle) KeepsVersions(ctx context.Context) (bool, error) {
 func (b bucketHandle) FindVersions(
 	ctx context.Context, objects []ufs.ObjectVersion,
 ) (found []ufs.ObjectVersion, err error) {
-	for page := range slices.Chunk(objects, listPage) {
+	for page := range slices.Chunk(objects, b.h.pageEntries()) {
 		dir, _ := ufs.Split(page[0].Path)
 		err := b.h.request(ctx, List, dir, func() error {
 			for _, o := range page {

@@ -88,6 +88,18 @@ func (n *Node) DiskFaults() DiskFaults { return n.disk.faults.DiskFaults }
 // FlippedBits returns the number of bits that faults have flipped in reads and writes.
 func (n *Node) FlippedBits() uint64 { return n.disk.faults.flippedBits }
 
+// Corrupt flips a bit in the first occurrence of pattern on the node's disk, and reports whether
+// there was one.
+func (n *Node) Corrupt(pattern []byte) bool {
+	path, offset, found := n.disk.mem.FlipBit(pattern)
+	if found {
+		n.disk.faults.flippedBits++
+		n.disk.faults.hit(DiskHit{Path: path, Offset: offset})
+		n.w.Note(n.name, "disk", "a bit is flipped in "+path)
+	}
+	return found
+}
+
 // DiskHit describes one disk operation that a fault affected.
 type DiskHit struct {
 	Path   string // the path under which the file was opened

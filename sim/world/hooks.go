@@ -9,8 +9,9 @@ import (
 // An enabled buggify point fires once in buggifyOdds calls, on average.
 const buggifyOdds = 4
 
-// hookState holds a run's probe and buggify state.
+// hookState holds a run's probes, buggify points and limits.
 type hookState struct {
+	limits  map[string]int
 	probes  map[string]int
 	enabled map[string]bool // the enabled buggify points
 	fired   map[string]int
@@ -50,3 +51,10 @@ func (n *Node) Take(path string) bool {
 	n.w.hooks.fired[path]++
 	return true
 }
+
+// ShrinkLimits sets the values of the named limits (see host.NewLimit). Call it before any node
+// starts.
+func (w *World) ShrinkLimits(values map[string]int) { w.hooks.limits = values }
+
+// ShrunkLimit returns the value of a limit, or 0 for its default. It is called by host.Limit.
+func (n *Node) ShrunkLimit(name string) int { return n.w.hooks.limits[name] }

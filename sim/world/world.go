@@ -321,6 +321,9 @@ func (n *Node) SwapDisk(contents *memfs.FS) *memfs.FS {
 // CopyDisk returns a snapshot of what is synced on the node's disk.
 func (n *Node) CopyDisk() *memfs.FS { return n.disk.mem.Synced() }
 
+// CloneDisk is like CopyDisk, but includes what is not synced.
+func (n *Node) CloneDisk() *memfs.FS { return n.disk.mem.Clone() }
+
 // Restart starts a new incarnation of a crashed node on its existing disk. The caller must start
 // the node's services again.
 func (n *Node) Restart() {

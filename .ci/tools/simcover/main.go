@@ -1,7 +1,7 @@
-// Command simcover reports how much production code the simulator executes. It builds forebay-lab
-// with coverage of system/..., runs 'sim sweep' and each small built-in scenario, and prints
-// statement coverage by package. It fails if any run fails, or if the coverage of the master,
-// worker, job or client packages is below -min-coverage. Run it with make sim-cover.
+// Command simcover reports how much production code 'make sim' executes. It builds forebay-lab with
+// coverage, runs 'sim sweep', and prints statement coverage by package. It fails if a seed fails,
+// or if the coverage of the master, worker, job, client or FUSE packages is below -min-coverage.
+// Run it with make sim-cover.
 //
 // Generated code and packages that forebay-lab does not link are not counted.
 package main
@@ -9,7 +9,6 @@ package main
 import (
 	"bytes"
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
@@ -24,12 +23,8 @@ import (
 
 const module = "github.com/forebay/forebay/"
 
-// Scenarios with more than maxWorkers workers are skipped. They take minutes and gigabytes, but run
-// the same code as small ones.
-const maxWorkers = 100
-
 // groups lists the package trees that must reach the minimum coverage.
-var groups = []string{"system/master", "system/worker", "system/job", "system/client"}
+var groups = []string{"system/master", "system/worker", "system/job", "system/client", "fuse"}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -45,9 +40,10 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	f := flag.NewFlagSet("simcover", flag.ContinueOnError)
 	f.SetOutput(progress)
 	root := f.String("root", ".", "root `directory` of the checkout")
-	seeds := f.Int("seeds", 200, "number of seeds to sweep")
+	seeds := f.Int("seeds", 400, "number of seeds to sweep")
+	save := f.String("profile", "", "write the coverage profile to `file`")
 	minCoverage := f.Float64("min-coverage", 70,
-		"minimum statement coverage of master, worker, job and client, in `percent`")
+		"minimum statement coverage of master, worker, job, client and FUSE, in `percent`")
 	if err := f.Parse(args); err != nil {
 		return err
 	}
@@ -69,6 +65,12 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 		return err
 	}
 
+	if *save != "" {
+		if err := os.WriteFile(*save, []byte(profile), 0o600); err != nil {
+			return err
+		}
+	}
+
 	covered, err := parseProfile(profile)
 	if err != nil {
 		return err
@@ -83,53 +85,32 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 		return "", err
 	}
 
-	run := func(name string, args ...string) (string, error) {
+	run := func(name string, args ...string) error {
 		cmd := exec.CommandContext(ctx, name, args...)
 		cmd.Dir = root
 		cmd.Env = append(os.Environ(), "GOCOVERDIR="+data)
-		var stdout, stderr bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &stdout, &stderr
+		var stderr bytes.Buffer
+		cmd.Stderr = &stderr
 		fmt.Fprintln(progress, "simcover:", filepath.Base(name), strings.Join(args, " "))
 		if err := cmd.Run(); err != nil {
-			return "", fmt.Errorf("%s %s: %w: %s",
+			return fmt.Errorf("%s %s: %w: %s",
 				filepath.Base(name), strings.Join(args, " "), err, lastLines(stderr.String()))
 		}
-		return stdout.String(), nil
+		return nil
 	}
 
 	// The main package must be instrumented too, or the process writes no coverage data.
-	if _, err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./cmd/forebay-lab", "-o", binary,
+	if err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./fuse/...,./cmd/forebay-lab", "-o", binary,
 		"./cmd/forebay-lab"); err != nil {
 		return "", err
 	}
-	if _, err := run(binary, "sim", "sweep", "--allow-unreached", "--save=", "--seeds",
+	if err := run(binary, "sim", "sweep", "--allow-unreached", "--save=", "--seeds",
 		strconv.Itoa(seeds)); err != nil {
 		return "", err
 	}
 
-	listed, err := run(binary, "sim", "scenarios", "--json")
-	if err != nil {
-		return "", err
-	}
-
-	var scenarios []struct {
-		Name    string
-		Workers int
-	}
-	if err := json.Unmarshal([]byte(listed), &scenarios); err != nil {
-		return "", fmt.Errorf("read the list of scenarios: %w", err)
-	}
-
-	for _, s := range scenarios {
-		if s.Workers <= maxWorkers {
-			if _, err := run(binary, "sim", "run", "--quiet", "--scenario", s.Name); err != nil {
-				return "", err
-			}
-		}
-	}
-
 	text := filepath.Join(dir, "profile")
-	if _, err := run("go", "tool", "covdata", "textfmt", "-i="+data, "-o="+text); err != nil {
+	if err := run("go", "tool", "covdata", "textfmt", "-i="+data, "-o="+text); err != nil {
 		return "", err
 	}
 

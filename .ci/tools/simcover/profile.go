@@ -47,7 +47,7 @@ func parseProfile(text string) (coverage, error) {
 	c := coverage{}
 	for position, b := range blocks {
 		file, _, _ := strings.Cut(strings.TrimPrefix(position, module), ":")
-		if !strings.HasPrefix(file, "system/") || strings.HasSuffix(file, ".pb.go") {
+		if strings.HasPrefix(file, "cmd/") || strings.HasSuffix(file, ".pb.go") {
 			continue
 		}
 		s := c[path.Dir(file)]

@@ -20,6 +20,7 @@ github.com/forebay/forebay/system/worker/w.go:3.1,4.2 3 0
 github.com/forebay/forebay/system/client/c.go:1.1,2.2 10 1
 github.com/forebay/forebay/system/client/c.go:1.1,2.2 10 0
 github.com/forebay/forebay/system/job/j.go:1.1,2.2 10 1
+github.com/forebay/forebay/fuse/f.go:1.1,2.2 10 1
 `
 
 // TestProfile checks the sums by package and group, the merging of duplicate blocks, and that
@@ -36,7 +37,7 @@ func TestProfile(t *testing.T) {
 	if got := c.sum("system/master"); got != (statements{10, 9}) {
 		t.Errorf("master and below: %+v", got)
 	}
-	if len(c) != 6 {
+	if len(c) != 7 {
 		t.Errorf("packages: %v", c)
 	}
 

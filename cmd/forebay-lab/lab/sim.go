@@ -376,7 +376,7 @@ Each failing seed is saved to a file for 'sim replay' and 'sim shrink'.`,
 	}
 
 	f := cmd.Flags()
-	f.IntVar(&opts.Count, "seeds", 200, "number of seeds")
+	f.IntVar(&opts.Count, "seeds", spec.SweepSeeds, "number of seeds")
 	f.Uint64Var(&opts.First, "first-seed", 1, "first seed")
 	f.IntVar(&opts.Jobs, "jobs", runtime.GOMAXPROCS(0), "number of seeds to run concurrently")
 	f.Lookup("jobs").DefValue = "one per core"

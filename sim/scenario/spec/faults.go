@@ -13,12 +13,32 @@ const (
 	KindCutZone    = "cut-zone"
 	KindKillLeader = "kill-leader"
 	KindCutLeader  = "cut-leader"
+
+	KindCrashAfterChange = "crash-after-store-change"
+	KindAimedCorruption  = "aimed-corruption"
+	KindDelayReplies     = "delay-replies"
+	KindResignLeader     = "resign-leader"
 )
 
 // countedFaults lists the kinds that support Fault.Count.
 var countedFaults = []string{
 	"restart-worker", "wipe-worker", "pause-worker", "slow-worker", "slow-disk", "stall-disk", "slow-connection",
 }
+
+// The values of Fault.Stop.
+const (
+	StopPowerCut = ""     // the disk loses some or all of its unsynced writes
+	StopKill     = "kill" // as with SIGKILL, the disk keeps all writes, but they are still not synced
+	// StopAlternate kills a node at one occurrence of the fault, and cuts its power at the next.
+	// That loses what the restarted process has found on its disk and failed to sync.
+	StopAlternate = "alternate"
+)
+
+// stoppingFaults lists the kinds that support Fault.Stop.
+var stoppingFaults = []string{"restart-worker", KindKillLeader, "kill-masters", "kill-all", KindCrashAfterChange}
+
+// Kills reports whether the n-th occurrence of f kills processes instead of cutting the power.
+func (f Fault) Kills(n int) bool { return f.Stop == StopKill || (f.Stop == StopAlternate && n%2 == 0) }
 
 // ParseFaults parses a --faults flag: "all", "none", or a comma-separated list of fault kinds. It
 // returns nil for "all". The result is sorted and deduplicated.
@@ -54,6 +74,8 @@ type Fault struct {
 	Zone  string        `yaml:"zone,omitempty"`
 	// Count is the number of workers that the fault affects at once (see countedFaults); 0 means 1.
 	Count int `yaml:"count,omitempty"`
+	// Stop says how a fault of a kind in stoppingFaults stops its nodes. See StopPowerCut.
+	Stop string `yaml:"stop,omitempty"`
 	// Slow, Errors and Capacity apply only to a brownout of the under store. Slow multiplies its
 	// latencies, Errors is the additional fraction of requests that fail, and Capacity scales down
 	// its request limits.
@@ -84,6 +106,13 @@ func (s *Scenario) checkFaults() (err error) {
 			err = errors.Join(err, fmt.Errorf("fault %d: count is %d: want 1 to the number of workers, and one of "+
 				"the kinds %s", i+1, f.Count, strings.Join(countedFaults, ", ")))
 		}
+
+		knownStop := f.Stop == StopKill || f.Stop == StopAlternate
+		if f.Stop != StopPowerCut && (!knownStop || !slices.Contains(stoppingFaults, f.Kind)) {
+			err = errors.Join(err, fmt.Errorf("fault %d: stop is %q: want %s or %s, and one of the kinds %s",
+				i+1, f.Stop, StopKill, StopAlternate, strings.Join(stoppingFaults, ", ")))
+		}
+
 		if bad := f.checkStore(); bad != nil {
 			err = errors.Join(err, fmt.Errorf("fault %d: %w", i+1, bad))
 		}
@@ -99,6 +128,7 @@ var FaultKinds = []string{
 	"full-disk", "failing-disk", "wipe-master", "wipe-majority", "lose-majority", "wipe-masters", "swap-workers",
 	"swap-tiers", "clone-worker", "lossy-fsync", KindRetireWorker, "silent-corruption", KindCrashDaemon,
 	KindStallStore, "stall-disk", "stall-leader-disk", "slow-leader", "slow-worker", "kill-masters", "drain-worker",
+	KindCrashAfterChange, KindAimedCorruption, KindDelayReplies, KindResignLeader,
 }
 
 // FaultNames returns the sorted fault kinds.

@@ -97,8 +97,11 @@ const JobPollInterval = time.Second
 
 // jobOperations lists the operations that need job executors.
 var jobOperations = []string{
-	"tenants", "job", "drain", "mirror", "migrate", "policy", "external-symlink", "import", "snapshot",
+	"tenants", "job", "drain", "mirror", "migrate", "policy", "external-symlink", "import", "snapshot", "tree",
 }
+
+// RunsJobs reports whether an operation submits jobs.
+func RunsJobs(operation string) bool { return slices.Contains(jobOperations, operation) }
 
 // Frees reports whether a job or an operation drops cached copies of the shared files.
 func (s *Scenario) Frees() bool {

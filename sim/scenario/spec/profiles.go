@@ -40,23 +40,30 @@ type Profile struct {
 
 var general = Profile{name: "general"}
 
-var leaderFaults = []string{KindKillLeader, KindCutLeader, "pause-leader", "deny-leader-inbound"}
+var leaderFaults = []string{
+	KindKillLeader, KindCutLeader, "pause-leader", "deny-leader-inbound", KindDelayReplies, KindResignLeader,
+}
 
 // profiles lists the profiles. Seed n uses profiles[n%len(profiles)], so that even a short range of
 // seeds runs each of them.
 var profiles = slices.Concat(
-	commonProfiles, []Profile{fuseProfile, permissionsProfile},
+	commonProfiles, []Profile{fuseProfile, permissionsProfile, jobsProfile, jobsProfile},
 	commonProfiles, []Profile{snapshotsProfile, permissionsProfile, peersProfile, leasesProfile},
+	[]Profile{fuseProfile, jobsProfile, jobsProfile, jobsProfile},
 )
 
 var commonProfiles = []Profile{
 	general,
 	{
-		name:           "cache-pressure",
-		operations:     []string{"write", "overwrite", "read", "remove"},
-		moreOperations: []string{"pin", "free", "persist", "replace", "rename", "read-ranges", "write-large"},
+		name:       "cache-pressure",
+		operations: []string{"write", "overwrite", "read", "remove"},
+		moreOperations: []string{
+			"pin", "free", "persist", "replace", "rename", "read-ranges", "write-large",
+			"read-changing",
+		},
 		moreFaults: []string{
-			"restart-worker", "slow-disk", "full-disk", "cut-worker", KindOutage, KindKillLeader, "pause-leader",
+			KindAimedCorruption, "restart-worker", "slow-disk", "full-disk", "cut-worker", KindOutage,
+			KindKillLeader, "pause-leader",
 		},
 		configure: func(s *Scenario, rng *rand.Rand) {
 			s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(3)
@@ -91,9 +98,9 @@ var commonProfiles = []Profile{
 		moreOperations: []string{
 			"replace", "movedir", "rmtree", "list", "contended-rename", "persist", "job", "mirror",
 			"contended-create",
-			"chmod", "append",
+			"chmod", "append", "pipeline", "overlapping-writes", "abort-write",
 		},
-		faults:     []string{KindLostReplies},
+		oneOf:      []string{KindLostReplies, KindCrashAfterChange},
 		moreFaults: []string{KindBrownout, KindOutage, KindKillLeader, "restart-worker"},
 		configure: func(s *Scenario, rng *rand.Rand) {
 			if rng.IntN(2) == 0 {
@@ -122,8 +129,8 @@ var commonProfiles = []Profile{
 	{
 		name:           "disks",
 		operations:     []string{"write", "overwrite", "read"},
-		moreOperations: []string{"write-large", "persist", "pin", "remove", "read-ranges"},
-		faults:         []string{"lossy-fsync"},
+		moreOperations: []string{"write-large", "persist", "pin", "remove", "read-ranges", "abort-write"},
+		oneOf:          []string{"lossy-fsync", KindAimedCorruption, "restart-worker"},
 		moreFaults: []string{
 			"kill-all", "restart-worker", "failing-disk", "silent-corruption", "wipe-worker", KindOutage,
 		},
@@ -138,36 +145,46 @@ var commonProfiles = []Profile{
 	},
 	{
 		name:       "failover",
-		operations: []string{"write", "rename", "remove", "stat", "mkdir"},
+		operations: []string{"write", "rename", "remove", "stat", "mkdir", "pipeline"},
 		moreOperations: []string{
 			"overwrite", "replace", "movedir", "rmtree", "xattr", "chmod", "list", "contended-rename",
 			"register-write", "register-read",
 			"contended-create",
-			"append", "dirtimes",
+			"append", "dirtimes", "overlapping-writes",
 		},
-		faults:     []string{KindKillLeader},
-		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults[1:]...),
-		configure:  func(s *Scenario, _ *rand.Rand) { s.Masters = max(s.Masters, 3) },
+		oneOf:      []string{KindKillLeader, KindKillLeader, KindDelayReplies, "cut-client"},
+		moreFaults: append([]string{"cut-client", "isolate-client", "lossy-network", "kill-all"}, leaderFaults...),
+		configure: func(s *Scenario, rng *rand.Rand) {
+			s.Masters = max(s.Masters, 3)
+			if rng.IntN(3) == 0 { // Sessions expire while their clients wait for a response.
+				s.SessionTimeout = 3 * time.Second
+			}
+		},
 	},
 	{
-		name:           "external-writer",
-		operations:     []string{"external-create"},
-		moreOperations: []string{"external-change", "external-symlink", "epoch", "external-overwrite", "atomic-write"},
-		moreFaults:     []string{KindLostReplies, KindBrownout, KindKillLeader, "restart-worker", "cut-client"},
+		name:       "external-writer",
+		operations: []string{"external-create"},
+		moreOperations: []string{
+			"external-change", "external-symlink", "epoch", "external-overwrite", "atomic-write", "read-changing",
+			"external-walk", "external-rival",
+		},
+		moreFaults: []string{KindLostReplies, KindBrownout, KindKillLeader, "restart-worker", "cut-client"},
 		configure: func(s *Scenario, _ *rand.Rand) {
 			s.Mix["external-change"]++
 			s.Rate /= 2
 		},
+		calmOdds: 3,
 	},
 	{
 		name:       "multi-step",
 		operations: []string{"write", "job", "commit-output"},
 		moreOperations: []string{
 			"mirror", "mount", "walk", "read-ranges", "persist-status", "drain", "mkdir",
-			"denied-access", "load-metadata", "migrate", "policy",
+			"denied-access", "load-metadata", "migrate", "policy", "pin-cached", "read-changing",
 		},
 		moreFaults: []string{KindKillLeader, "restart-worker", KindBrownout, "cut-worker", "pause-worker"},
 		jobs:       true,
+		calmOdds:   3,
 	},
 	{
 		name:           "operator-errors",
@@ -184,7 +201,7 @@ var commonProfiles = []Profile{
 		},
 	},
 	{
-		name:       "trees",
+		name:       "imports",
 		operations: []string{"import", "quota", "share"},
 		moreOperations: []string{
 			"write", "mkdir", "movedir", "rmtree", "load-metadata", "contended-rename",
@@ -194,7 +211,7 @@ var commonProfiles = []Profile{
 		oneOf:     []string{KindKillLeader, KindCutLeader, KindBrownout},
 		configure: func(s *Scenario, _ *rand.Rand) { s.Rate /= 4 },
 		// The trees are small, so make the code treat them as large ones.
-		buggify:            []string{"sorted table", "listing is merged", "its cursor"},
+		buggify:            []string{"its cursor"},
 		buggifyProbability: 0.75,
 	},
 }
@@ -206,6 +223,22 @@ var permissionsProfile = Profile{
 		KindKillLeader, KindCutLeader, "pause-leader", "cut-client", "restart-worker", "stall-disk",
 	},
 	configure: func(s *Scenario, rng *rand.Rand) { s.Workers = 1 + rng.IntN(2) },
+}
+
+var jobsProfile = Profile{
+	name:       "jobs",
+	operations: []string{"tree"},
+	oneOf: []string{
+		KindCrashAfterChange, KindCrashAfterChange, KindKillLeader, "restart-worker", KindLostReplies, KindBrownout,
+		KindAimedCorruption, KindDelayReplies,
+	},
+	moreFaults: []string{"cut-worker", "pause-worker", KindOutage},
+	calmOdds:   2,
+	configure: func(s *Scenario, rng *rand.Rand) {
+		s.Duration = 30 * time.Second
+		s.Workers, s.Clients = 1+rng.IntN(3), 2+rng.IntN(2)
+		s.Rate = 0.5
+	},
 }
 
 var snapshotsProfile = Profile{

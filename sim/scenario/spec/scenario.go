@@ -117,7 +117,8 @@ type Tuning struct {
 	SyncInterval time.Duration `yaml:"syncInterval,omitempty"`
 	InodeStore   string        `yaml:"inodeStore,omitempty"` // heap (default) or pebble
 
-	Buggify []string `yaml:"buggify,omitempty"` // buggify points to enable (see host.NewBuggify)
+	Buggify []string       `yaml:"buggify,omitempty"` // buggify points to enable (see host.NewBuggify)
+	Limits  map[string]int `yaml:"limits,omitempty"`  // values of limits, by name (see host.NewLimit)
 
 	// Model selects the costs: empty for model.Default, "rough" for world.DefaultCPU, or else the
 	// path or the text of a file that `forebay-lab calibrate` wrote.
@@ -263,8 +264,8 @@ func (s *Scenario) Check() error {
 		checkRange("tables.count", s.Tables.Count, 0, maxTables),
 		checkRange("tables.size", int(s.Tables.Size), min(s.Tables.Count, 1), maxTableSize),
 		checkRange("blocks", s.Blocks, 0, maxBlocks), storeErr, s.checkGroups(), s.checkWriteTypes(), s.checkFaults(),
-		s.FUSE.check(), s.checkBuggify(), s.validatePolicies(), s.validateJobs(), s.checkRecovery(),
-		s.checkStart())
+		s.FUSE.check(), s.checkBuggify(), s.checkLimits(), s.validatePolicies(), s.validateJobs(),
+		s.checkRecovery(), s.checkStart())
 }
 
 // checkStart validates the keys that delay the clients' first operations.

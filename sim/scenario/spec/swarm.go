@@ -1,12 +1,15 @@
 package spec
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
 
+	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/random"
+	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/job"
@@ -21,6 +24,9 @@ import (
 // cluster's own recovery times: a worker is declared lost after 10 s, and failed work is retried
 // within 32 s.
 const SwarmSettle = 45 * time.Second
+
+// SweepSeeds is the default length of a sweep. Mutation tests measure what these seeds detect.
+const SweepSeeds = 400
 
 // SwarmOperations returns all operations except scan, which needs tables and only measures
 // performance.
@@ -56,6 +62,12 @@ func SwarmOf(seed uint64, kinds []string, p Profile) *Scenario {
 	if p.name != general.name {
 		s.focus(streams, p, kinds)
 	}
+
+	s.swarmLimits(streams)
+	if streams.OneIn("tiers", 4) {
+		s.swarmTiers(streams.Of("tiers"))
+	}
+
 	s.Rollback = len(kinds) == len(FaultKinds) && streams.OneIn("rollback", rollbackOdds)
 	if streams.OneIn("inode store", pebbleOdds) {
 		s.InodeStore = InodeStorePebble
@@ -101,9 +113,9 @@ func generalSwarm(streams *random.Streams, kinds []string, faultOdds int) *Scena
 	s.swarmData(streams.Of("data"))
 
 	for _, name := range SwarmOperations() {
-		// Two operations add stores and one is slow to simulate, so only their own profiles have
+		// These operations add stores or are slow to simulate, so only their own profiles have
 		// them.
-		ownProfile := name == "tenants" || name == "snapshot" || name == "broadcast"
+		ownProfile := slices.Contains([]string{"tenants", "snapshot", "tree", "broadcast"}, name)
 		if !ownProfile && !slices.Contains(LongOperations, name) {
 			s.swarmOperation(streams, name, 2.0/3, 20)
 		}
@@ -172,6 +184,7 @@ var LongOperations = append([]string{
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 	"external-walk", "read-shuffled",
 	"atomic-write", "await-store", "external-overwrite", "share", "symlinks", "compaction", "migrate", "commit-output",
+	"read-changing", "pin-cached", "external-rival",
 }, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the
@@ -282,6 +295,18 @@ func (s *Scenario) swarmData(rng *rand.Rand) {
 	}
 }
 
+// swarmTiers puts a small tier in front of each worker's cache, so that blocks spill, and are
+// demoted and promoted.
+func (s *Scenario) swarmTiers(rng *rand.Rand) {
+	fast := config.Size(1+rng.IntN(2)) * dfs.PageSizeBytes
+	slow := cmp.Or(config.Size(s.WorkerCache), cluster.DefaultSettings().Worker.Tiers[0].Capacity-fast)
+	s.WorkerCache = 0
+	s.setConfig("worker.tiers", fmt.Sprintf("MEM:mem:%v,SSD:ssd:%v", fast, slow))
+	if rng.IntN(2) == 0 {
+		s.setConfig("client.readtype", dfs.ReadCachePromote.String())
+	}
+}
+
 // swarmFault returns a fault with random timing. The fault starts in the first half of the
 // workload, so that its effects have time to show. Half of the faults repeat, but never overlap
 // themselves.
@@ -301,6 +326,9 @@ func (s *Scenario) swarmFault(rng *rand.Rand, kind string) Fault {
 	}
 	if rng.IntN(2) == 0 {
 		f.Every = between(f.For+time.Second, f.For+12*time.Second)
+	}
+	if slices.Contains(stoppingFaults, kind) {
+		f.Stop = []string{StopPowerCut, StopPowerCut, StopKill, StopAlternate}[rng.IntN(4)]
 	}
 	return f
 }

@@ -26,6 +26,8 @@ type UnderStore struct {
 	// Conditions says which conditions of a commit the store enforces: "all" (the default),
 	// "present" (a missing file matches any fingerprint, as in MinIO) or "none".
 	Conditions string `yaml:"conditions,omitempty"`
+	// Bucket makes the store a bucket (see store.Store.MakeBucket) instead of a file system.
+	Bucket bool `yaml:"bucket,omitempty"`
 	// LateFingerprints and FixedPaths are described at store.Model.
 	LateFingerprints bool `yaml:"lateFingerprints,omitempty"`
 	FixedPaths       bool `yaml:"fixedPaths,omitempty"`
@@ -40,12 +42,14 @@ func (u *UnderStore) swarm(rng *rand.Rand) {
 	u.Conditions = []string{"", "", "present", "none"}[rng.IntN(4)]
 	u.LateFingerprints = rng.IntN(4) == 0
 	u.FixedPaths = rng.IntN(4) == 0
+	u.Bucket = rng.IntN(2) == 0
 }
 
 // Unlimited reports whether u sets no limits or errors beyond those of its preset.
 func (u UnderStore) Unlimited() bool {
 	return u == UnderStore{
 		Model: u.Model, Conditions: u.Conditions, LateFingerprints: u.LateFingerprints, FixedPaths: u.FixedPaths,
+		Bucket: u.Bucket,
 	}
 }
 

@@ -175,6 +175,7 @@ func OperationNames() []string {
 		"flush", "token", "route", "cache-advice", "activity", "epoch", "atomic-write", "await-store",
 		"external-overwrite",
 		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy", "commit-output",
-		"shared-names",
+		"shared-names", "tree", "pipeline", "overlapping-writes", "read-changing", "pin-cached",
+		"external-rival", "abort-write",
 	}, FUSEOperations...)
 }

@@ -154,6 +154,9 @@ func (c *Checker) Settle(ctx context.Context, jobs []measure.JobOutcome) error {
 	if err := c.checkJobs(ctx, jobs); err != nil {
 		return err
 	}
+	if err := c.awaitUploads(ctx); err != nil {
+		return err
+	}
 
 	judge := user.New(c.State, -1, c.World.NewNode("judge", world.NodeConfig{Rack: "r0", Zone: "z0"}))
 	j := &Final{User: judge, users: c.users.All, Jobs: jobs}
@@ -247,7 +250,7 @@ const beingWritten = 0
 func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint64,
 	bounded map[dfs.FileVersion]bool,
 ) error {
-	for i := 0; ; i++ {
+	for i, before := 0, 0; ; i++ {
 		known := 0
 		tracked := map[dfs.BlockID]bool{}
 		gone := []dfs.BlockID(nil)
@@ -269,6 +272,11 @@ func (c *Checker) CheckBlocks(ctx context.Context, there map[dfs.InodeID]uint64,
 		if bounded == nil { // Any further entry may have replication bounds.
 			known = min(known, len(tracked))
 		}
+		if known < before && len(c.Spec.Limits) > 0 { // Small reports take many rounds.
+			i = 0
+		}
+		before = known
+
 		if i == maxReportRounds || (known == len(tracked) && len(gone) == 0) {
 			oracle.BlockMap{Log: c.Violations}.Check(known, len(tracked), gone)
 			return nil
@@ -286,7 +294,7 @@ var leaveCachedBlocks = []string{
 	"external-change", "import", "quota", "compose", "flush", "atomic-write", "await-store", "external-overwrite",
 	"share", "external-walk", "read-shuffled",
 	"compaction", "broadcast", "commit-output",
-	"tenants", "symlinks", "snapshot",
+	"tenants", "symlinks", "snapshot", "tree", "overlapping-writes", "read-changing", "external-rival", "abort-write",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and
@@ -332,6 +340,34 @@ func (c *Checker) await(ctx context.Context, done func() bool) error {
 		}
 	}
 	return nil
+}
+
+// awaitUploads waits for as long as uploads make progress, if shrunk limits may have slowed them.
+func (c *Checker) awaitUploads(ctx context.Context) error {
+	const quietPeriod = 20 * time.Second
+	written, queued := uint64(0), 0
+	progressed := c.World.Sched.Elapsed()
+	return c.await(ctx, func() bool {
+		now := uint64(0)
+		for _, s := range c.Stores {
+			now += s.Counts().WrittenBytes
+		}
+		if now != written {
+			written = now
+			progressed = c.World.Sched.Elapsed()
+		}
+
+		leader := c.Cluster.Leader()
+		idle := false
+		if leader >= 0 { // The commits may follow long after the bytes.
+			now := int(c.Cluster.Master(leader).Gauges()["persisting_files"]())
+			if now < queued {
+				progressed = c.World.Sched.Elapsed()
+			}
+			queued, idle = now, now == 0
+		}
+		return len(c.Spec.Limits) == 0 || idle || c.World.Sched.Elapsed()-progressed >= quietPeriod
+	})
 }
 
 // checkJobs waits for the scenario's jobs to finish and checks their states. It runs before the

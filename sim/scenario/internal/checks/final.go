@@ -14,7 +14,9 @@ import (
 	"github.com/forebay/forebay/sim/scenario/measure"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/filelock"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // Final performs the final check with its own client.
@@ -55,6 +57,10 @@ func (j *Final) checkAll() {
 			u.Tree.CheckResolved(d, func(p dfs.Path, f *oracle.File) bool { return j.matches(p, f, d.Op == "rename") })
 		}
 
+		for _, check := range u.FinalChecks {
+			j.request(func(ctx context.Context) error { return check(ctx, j.Client) })
+		}
+
 		if u.Snapshots != nil {
 			j.requestWithin(finalCheckTimeout/2, func(ctx context.Context) error {
 				return u.Snapshots.Finish(ctx, j.Client)
@@ -75,8 +81,43 @@ func (j *Final) checkAll() {
 
 	j.CheckCopies()
 	j.request(j.checkContendedDir)
+	j.removeHomes()
+	if j.Run.Spec.Mix["lock"] > 0 {
+		j.requestWithin(finalCheckTimeout/2, j.takeLocks)
+	}
 	j.requestWithin(finalCheckTimeout/2, j.listAllFiles) // may list thousands of directories in a slow under store
 	j.requestWithin(finalCheckTimeout/4, j.checkUsage)
+}
+
+// removeHomes removes the files of every second user. That fails if a fault has left a lock or an
+// unfinished change behind, and the later checks see whether workers drop the blocks.
+func (j *Final) removeHomes() {
+	_ = j.Node.Sleep(context.Background(), 3*time.Second) // Workers report what has just been read.
+	for i := 1; i < len(j.users); i += 2 {
+		home := j.users[i].Home()
+		j.request(func(ctx context.Context) error {
+			err := j.Client.Remove(ctx, string(home), client.RemoveOptions{Recursive: true, Force: true})
+			if _, missing := j.Run.Cluster.Store.Peek(state.StorePath(home)); err == nil && missing == nil {
+				j.Run.Violations.Report("persisted", "%s was removed, but the under store still has it", home)
+			}
+			return err
+		})
+	}
+}
+
+// takeLocks checks that the shared files can be locked, now that all users have released them.
+func (j *Final) takeLocks(ctx context.Context) error {
+	for s, err := range j.Client.List(ctx, string(state.LocksDir)) {
+		for i := 0; i < 2 && err == nil; i++ {
+			l := dfs.Lock{Flock: i == 0, Exclusive: true, Owner: 1, End: dfs.LockEnd}
+			r := filelock.Request{Lock: l, File: s.ID, Path: s.Path, By: &filelock.Handle{}, Wait: true}
+			_, err = filelock.For(j.Client).Lock(ctx, r)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // listAllFiles records the versions of all files. After an error it leaves them unknown, because a
@@ -134,7 +175,8 @@ func (j *Final) checkFile(u *user.User, p dfs.Path) {
 
 		u.Tree.CheckStatus(p, s)
 		lost := j.Run.Disks.LostBlocks(s, f)
-		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
+		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted &&
+			!j.isHeldBack(ctx, s) {
 			j.Run.Violations.Report("persisted", "%s was written with %v and is %v after everything has settled",
 				p, f.WriteType, s.Persist)
 		}
@@ -152,6 +194,19 @@ func (j *Final) checkFile(u *user.User, p dfs.Path) {
 	if inStore {
 		j.Run.CheckStored(u.ID, p, f)
 	}
+}
+
+// isHeldBack reports whether s is a marker that must follow a file which is still unpersisted. That
+// file is checked separately: a fault may have destroyed it.
+func (j *Final) isHeldBack(ctx context.Context, s *dfs.FileStatus) (held bool) {
+	rank := ufs.RankOf(s.Name, s.Length)
+	err := j.Client.WalkDir(ctx, string(s.Path.Parent()), func(_ string, other *dfs.FileStatus, err error) error {
+		if err == nil && !other.IsDir() && other.Persist == dfs.ToBePersisted {
+			held = held || ufs.RankOf(other.Name, other.Length) < rank
+		}
+		return err
+	})
+	return held && err == nil
 }
 
 // readExcept reads all blocks of a file except the listed ones, and passes each result to visit.
@@ -222,7 +277,8 @@ func (j *Final) matches(p dfs.Path, f *oracle.File, contentOnly bool) bool {
 		}
 
 		lost := j.Run.Disks.LostBlocks(s, f)
-		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted {
+		if f.WriteType != dfs.WriteMustCache && len(lost) == 0 && s.Persist != dfs.Persisted &&
+			!j.isHeldBack(ctx, s) {
 			return nil
 		}
 

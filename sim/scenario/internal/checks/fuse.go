@@ -1,7 +1,10 @@
 package checks
 
 import (
+	"bytes"
 	"context"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/forebay/forebay/sim/scenario/internal/state"
@@ -15,6 +18,14 @@ func (j *Final) checkFUSEFiles() {
 	f := j.Run.FUSE
 	if f == nil || !f.Created {
 		return
+	}
+
+	for _, tree := range f.Trees {
+		j.checkTree(tree.Tree)
+	}
+
+	for _, o := range f.Outcomes {
+		j.request(func(ctx context.Context) error { return j.checkOutcome(ctx, o) })
 	}
 
 	const reader = "the final check"
@@ -59,4 +70,40 @@ func (j *Final) readFUSEFile(name string, check func(got []byte)) {
 		}
 		return err
 	})
+}
+
+// checkOutcome checks a file whose flush has failed, or whose lock has expired.
+func (j *Final) checkOutcome(ctx context.Context, o *state.Outcome) error {
+	got, err := j.Client.ReadFile(ctx, string(state.FUSEPath(o.Name)), client.WithSyncInterval(0))
+	exists := err == nil
+	if !exists && !dfs.IsKind(err, dfs.NotFound) {
+		return err
+	}
+
+	matches := func(want []byte) bool { return exists == (want != nil) && bytes.Equal(got, want) }
+	if !slices.ContainsFunc(o.Allowed, matches) {
+		j.Run.Violations.Report("failed-flush", "%s has a wrong content in the end: %d bytes, %v",
+			o.Name, len(got), err)
+	}
+	if o.Unsent != nil {
+		j.checkUnsent(o, matches(o.Unsent))
+	}
+	return nil
+}
+
+// checkUnsent checks that a FUSE mount has uploaded or kept the content of a failed flush.
+func (j *Final) checkUnsent(o *state.Outcome, uploaded bool) {
+	var kept, queued bool
+	for name, data := range j.Run.FUSE.Mounts[o.Mount].StagedFiles() {
+		kept = kept || bytes.Equal(data, o.Unsent)
+		queued = queued || (strings.HasPrefix(name, "destination-") && strings.Contains(name, o.Name+"."))
+	}
+
+	// The pause between two attempts is shorter than the time since the first.
+	due := j.Run.Spec.Settle >= j.Run.Spec.Duration
+	if !uploaded && !kept {
+		j.Run.Violations.Report("failed-flush", "%s is neither in the cluster nor in the staging directory", o.Name)
+	} else if due && (queued || (!uploaded && j.Run.MustSucceed())) {
+		j.Run.Violations.Report("failed-flush", "the unsent file of %s is still in the staging directory", o.Name)
+	}
 }

@@ -2,6 +2,7 @@
 package faults
 
 import (
+	"context"
 	"slices"
 	"time"
 
@@ -60,7 +61,12 @@ var ByKind = map[string]func(in *Injector, f spec.Fault, n int) (end func()){
 	"clone-worker":        operatorError(cloneWorker),
 	"lossy-fsync":         diskFault(world.DiskFaults{SyncErrors: 0.1, SyncDrops: true}),
 	spec.KindRetireWorker: retireWorker,
-	"silent-corruption":   diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3, RotMinBytes: 256 << 10}),
+
+	spec.KindCrashAfterChange: crashAfterChange,
+	spec.KindAimedCorruption:  aimCorruption,
+	spec.KindDelayReplies:     delayReplies,
+	spec.KindResignLeader:     resignLeader,
+	"silent-corruption":       diskFault(world.DiskFaults{RotReads: 0.3, RotWrites: 0.3, RotMinBytes: 256 << 10}),
 }
 
 // Injector injects and ends the faults of one run.
@@ -155,11 +161,14 @@ func (in *Injector) Heal() {
 	}
 }
 
-// restartWorker crashes the next worker in rotation and restarts it when the fault ends, unless an
+// restartWorker stops the next worker in rotation and restarts it when the fault ends, unless an
 // overlapping fault already has.
-func restartWorker(in *Injector, _ spec.Fault, n int) func() {
+func restartWorker(in *Injector, f spec.Fault, n int) func() {
 	i := n % len(in.Cluster.Workers)
-	in.Cluster.Workers[i].Crash()
+	if f.Stop == spec.StopAlternate {
+		i = n / 2 % len(in.Cluster.Workers)
+	}
+	in.stopWorker(i, f.Kills(n))
 	return func() { in.restart(i) }
 }
 
@@ -238,18 +247,27 @@ func isolateClient(in *Injector, _ spec.Fault, n int) func() {
 	return func() { in.World.Net.Join(client, masters) }
 }
 
-// killLeader crashes the leader, or an arbitrary master if there is no leader.
-func killLeader(in *Injector, _ spec.Fault, n int) func() {
+// killLeader stops the leader, or an arbitrary master if there is no leader.
+func killLeader(in *Injector, f spec.Fault, n int) func() {
+	i := slices.Index(in.Cluster.Masters, in.leaderNode(n))
+	in.stopMaster(i, f.Kills(n))
+	return func() { in.restartMaster(i) }
+}
+
+// resignLeader has the leader hand over to another master, as on SIGTERM. The end of the fault
+// restarts its process.
+func resignLeader(in *Injector, _ spec.Fault, _ int) func() {
 	i := in.Cluster.Leader()
 	if i < 0 {
-		i = n % len(in.Cluster.Masters)
+		return func() {}
 	}
 
-	in.Cluster.CrashMaster(i)
+	m := in.Cluster.Master(i)
+	in.Cluster.Masters[i].Go("resign", func() { m.Resign(context.Background()) })
 	return func() {
-		if !in.Cluster.Masters[i].Alive() {
-			in.Cluster.Masters[i].Restart()
-			in.Cluster.StartMaster(i)
+		if in.Cluster.Master(i) == m { // Otherwise another fault has stopped it.
+			in.Cluster.KillMaster(i)
+			in.restartMaster(i)
 		}
 	}
 }
@@ -324,7 +342,8 @@ func injectStoreFault(in *Injector, f spec.Fault, _ int) func() {
 }
 
 func (in *Injector) setStoreFaults(f store.Faults) {
-	for _, s := range append([]*store.Store{in.Cluster.Store}, in.FaultyStores...) {
+	in.Faults.StoreFaults = f
+	for _, s := range in.Stores {
 		_ = s.SetFaults(f) // validated by Check
 	}
 }

@@ -25,28 +25,51 @@ func (in *Injector) leaderNode(n int) *world.Node {
 	return in.Cluster.Masters[n%len(in.Cluster.Masters)]
 }
 
-// killAll crashes all masters and workers at once, like a power failure.
-func killAll(in *Injector, _ spec.Fault, _ int) func() {
-	for i := range in.Cluster.Masters {
+// stopMaster kills the process of a master, or cuts its power.
+func (in *Injector) stopMaster(i int, kill bool) {
+	if kill {
+		in.Cluster.KillMaster(i)
+	} else {
 		in.Cluster.CrashMaster(i)
 	}
+}
 
-	for _, n := range in.Cluster.Workers {
-		n.Crash()
+// stopWorker kills the process of a worker, or cuts its power.
+func (in *Injector) stopWorker(i int, kill bool) {
+	if kill {
+		in.Cluster.Workers[i].Kill()
+	} else {
+		in.Cluster.Workers[i].Crash()
+	}
+}
+
+// restartMaster restarts a stopped master, unless an overlapping fault already has.
+func (in *Injector) restartMaster(i int) {
+	if !in.Cluster.Masters[i].Alive() {
+		in.Cluster.Masters[i].Restart()
+		in.Cluster.StartMaster(i)
+	}
+}
+
+// killAll stops all masters and workers at once.
+func killAll(in *Injector, f spec.Fault, n int) func() {
+	startMasters := killMasters(in, f, n)
+	for i := range in.Cluster.Workers {
+		in.stopWorker(i, f.Kills(n))
 	}
 
 	return func() {
-		in.startMasters()
+		startMasters()
 		for i := range in.Cluster.Workers {
 			in.restart(i)
 		}
 	}
 }
 
-// killMasters crashes all masters at once.
-func killMasters(in *Injector, _ spec.Fault, _ int) func() {
+// killMasters stops all masters at once.
+func killMasters(in *Injector, f spec.Fault, n int) func() {
 	for i := range in.Cluster.Masters {
-		in.Cluster.CrashMaster(i)
+		in.stopMaster(i, f.Kills(n))
 	}
 	return in.startMasters
 }

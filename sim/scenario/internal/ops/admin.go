@@ -61,7 +61,7 @@ func mirror(ctx context.Context, u *user.User) error {
 			u.Run.CheckStored(u.ID, extra.Name, extra)
 			repair()
 			if err == nil {
-				j, err = awaitJob(ctx, u, j)
+				j, err = u.AwaitJob(ctx, j)
 			}
 			if err == nil && j.State != proto.JobState_JOB_DONE {
 				err = runJob(ctx, u, spec)
@@ -106,7 +106,7 @@ func pinByPolicy(ctx context.Context, u *user.User) error {
 		}
 		return nil // The call was retried.
 	}
-	run := func() error { return runPolicies(ctx, u) }
+	run := func() error { return u.RunPolicies(ctx) }
 
 	return u.RunSteps("policy", dir,
 		create(own), create(other),
@@ -117,61 +117,8 @@ func pinByPolicy(ctx context.Context, u *user.User) error {
 	)
 }
 
-// runPolicies waits for a policy run that began after the call. It returns Unavailable if that run
-// fails.
-func runPolicies(ctx context.Context, u *user.User) error {
-	var j *proto.Job
-	for range 2 { // The first run may have been in progress.
-		set, err := admin.For(u.Client).RunPolicies(ctx)
-		if err == nil {
-			j, err = awaitJob(ctx, u, &proto.Job{Id: set.Job})
-		}
-		if err != nil {
-			return err
-		}
-	}
-
-	if j.State != proto.JobState_JOB_DONE {
-		return dfs.Errorf(dfs.Unavailable, "run policies", "", "the job ended in state %v: %s", j.State, j.Reason)
-	}
-	return nil
-}
-
-// runJob submits a job, sometimes pauses it, and waits for it to finish. It returns Unavailable if
-// the job fails.
-func runJob(ctx context.Context, u *user.User, spec spec.Job) error {
-	j, err := admin.For(u.Client).SubmitJob(ctx, spec.Spec())
-	if err != nil {
-		return err
-	}
-	return finishJob(ctx, u, j)
-}
-
-// finishJob is runJob for a job that was submitted.
-func finishJob(ctx context.Context, u *user.User, j *proto.Job) error {
-	if u.Rand.IntN(4) == 0 {
-		_, _ = admin.For(u.Client).ControlJob(ctx, j.Id, proto.ControlJobRequest_PAUSE) // fails if the job has finished
-	}
-	j, err := awaitJob(ctx, u, j)
-	if err == nil && j.State != proto.JobState_JOB_DONE {
-		err = dfs.Errorf(dfs.Unavailable, j.Spec.Kind, j.Spec.Paths[0], "the job ended in state %v: %s %q",
-			j.State, j.Reason, j.Problems)
-	}
-	return err
-}
-
-// awaitJob polls a job until it has ended, and resumes it if it is paused.
-func awaitJob(ctx context.Context, u *user.User, j *proto.Job) (_ *proto.Job, err error) {
-	for err == nil && j.Finished == 0 {
-		if j.State == proto.JobState_JOB_PAUSED {
-			_, _ = admin.For(u.Client).ControlJob(ctx, j.Id, proto.ControlJobRequest_RESUME) // retried at the next poll
-		}
-		if err = u.Node.Sleep(ctx, spec.JobPollInterval/10); err == nil {
-			j, err = admin.For(u.Client).Job(ctx, j.Id)
-		}
-	}
-	return j, err
-}
+// runJob is User.RunJob for a job of a scenario.
+func runJob(ctx context.Context, u *user.User, j spec.Job) error { return u.RunJob(ctx, j.Spec()) }
 
 // drain decommissions a worker for three seconds and then recommissions it, which must not lose
 // data. Only the first user does this, and only if enough workers remain for writes.

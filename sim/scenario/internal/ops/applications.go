@@ -26,7 +26,7 @@ import (
 // run at nearly the same rate, so mutual exclusion is not checked for a lock that is granted during
 // a clock fault or within one lease duration after it.
 func lock(ctx context.Context, u *user.User) error {
-	p := dfs.Path(fmt.Sprintf("/locks/%d", u.Rand.IntN(2)))
+	p := state.LocksDir.Join(fmt.Sprint(u.Rand.IntN(2)))
 	s, err := u.Client.CreateEmpty(ctx, string(p), client.WithParents(), client.WithWriteType(dfs.WriteMustCache))
 	if dfs.IsKind(err, dfs.AlreadyExists) {
 		s, err = u.Client.Stat(ctx, string(p))

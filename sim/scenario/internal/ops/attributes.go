@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
@@ -267,4 +268,30 @@ func pin(ctx context.Context, u *user.User) error {
 		u.Run.Pins.Track(s)
 	}
 	return err
+}
+
+// pinCached pins a file that is cached already, and then unpins it. The workers that have it must
+// follow both changes.
+func pinCached(ctx context.Context, u *user.User) error {
+	p := u.Scratch().Join("f")
+	f := u.NewFile(p, 100)
+	f.WriteType = dfs.WriteCacheThrough
+	target, _ := user.Choose(u, []dfs.Path{p, p.Parent()})
+	check := func(want bool) func() error {
+		return func() error {
+			err := u.Client.SetAttr(ctx, string(target), client.Attributes{Pinned: &want, Recursive: true})
+			if err == nil {
+				err = u.Node.Sleep(ctx, 3*time.Second)
+			}
+
+			for i := 0; i < len(u.Run.Cluster.Workers) && err == nil && u.Run.FaultFree(); i++ {
+				held := u.Run.Cluster.Worker(i).Store().CachedBlocks(f.Layout.File)
+				if len(held.Blocks) > 0 && held.Pinned != want && len(u.Run.Spec.Limits) == 0 {
+					u.Run.Violations.Report("pins", "client %d: w%d has %s with pinned=%t", u.ID, i+1, p, held.Pinned)
+				}
+			}
+			return err
+		}
+	}
+	return u.RunSteps("pin-cached", p, func() error { return u.Put(ctx, p, f) }, check(true), check(false))
 }

@@ -99,7 +99,7 @@ const slowSync = time.Second
 
 // checkRevalidationCost checks the requests for the user's data set, unless faults have added some.
 func checkRevalidationCost(u *user.User) {
-	if !u.Run.FaultFree() || u.Run.Spec.Store.Model != "" {
+	if !u.Run.FaultFree() || u.Run.Spec.Store.Model != "" || len(u.Run.Spec.Limits) > 0 {
 		return
 	}
 

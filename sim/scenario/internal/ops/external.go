@@ -377,3 +377,46 @@ func listNames(ctx context.Context, u *user.User, dir dfs.Path, opts ...client.L
 	}
 	return names, nil
 }
+
+// persistAfterRival writes a file to the cache, and has another program take its name before it is
+// persisted. The other program's file must survive. An empty file gives way to it. Any other must
+// be kept, and be persisted once the name is free again.
+func persistAfterRival(ctx context.Context, u *user.User) error {
+	p := u.Scratch().Join("f")
+	ours := u.NewFile(p, 100*u.Rand.Int64N(3))
+	ours.WriteType, ours.Replicas = dfs.WriteMustCache, 1
+	theirs := u.NewFile(p, 100)
+	rival := &oracle.ForeignEntry{Paths: []dfs.Path{p}, Content: theirs.Content}
+
+	if err := u.Put(ctx, p, ours); err != nil || !u.Run.ForeignPut(p, rival) {
+		return err
+	}
+
+	_, err := u.Client.Persist(ctx, string(p))
+	if err == nil {
+		err = u.Node.Sleep(ctx, 4*time.Second)
+	}
+	if !u.Run.ForeignIntact(p, rival) {
+		u.Run.Violations.Report("foreign", "client %d: persisting %s has replaced another program's file", u.ID, p)
+	}
+	if err != nil {
+		return err
+	}
+
+	if ours.Size == 0 {
+		ours = theirs
+	} else if err := readBack(ctx, u, p, ours); err != nil {
+		return err
+	} else if err := u.Run.Cluster.Store.Remove(ctx, state.StorePath(p)); err != nil {
+		return err
+	}
+
+	u.CheckAtEnd(func(ctx context.Context, c *client.Client) error {
+		got, err := c.ReadFile(ctx, string(p))
+		if u.Run.MustSucceed() && (ours.FirstMismatch(got, 0, ours.Size) >= 0 || !isStored(u, p, ours)) {
+			u.Run.Violations.Report("persisted", "client %d: the conflict over %s is not resolved: %v", u.ID, p, err)
+		}
+		return nil
+	})
+	return nil
+}

@@ -1,10 +1,13 @@
 package ops
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
+	"testing/iotest"
 
 	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
@@ -57,6 +60,37 @@ func overwrite(ctx context.Context, u *user.User) error {
 	return err
 }
 
+// abortWrite begins to overwrite one of the user's files from a source that fails, and then gives
+// up. The source's error must be reported, and the file must stay as it was.
+func abortWrite(ctx context.Context, u *user.User) error {
+	p, ok := u.PickOwn()
+	if !ok {
+		return nil
+	}
+
+	before := u.Tree.File(p)
+	before.Writes.Started++
+	f := u.NewFile(p, u.Rand.Int64N(2*int64(u.Run.Spec.FileSize)+1))
+	opts := []client.CreateOption{client.WithOverwrite(), client.WithWriteType(f.WriteType)}
+	if u.Rand.IntN(2) == 0 {
+		opts = append(opts, client.WithAtomic())
+	}
+
+	w, err := u.Client.Create(ctx, string(p), opts...)
+	if err != nil {
+		return err
+	}
+
+	cause, _ := user.Choose(u, []error{io.ErrUnexpectedEOF, io.ErrClosedPipe, context.Canceled})
+	_, err = w.ReadFrom(io.MultiReader(bytes.NewReader(f.Bytes()), iotest.ErrReader(cause)))
+	if err == nil {
+		u.Run.Violations.Report("acknowledged", "client %d: a write of %s has ignored %q", u.ID, p, cause)
+	}
+
+	w.Abort()
+	return u.ReadAndCheck(ctx, p, before)
+}
+
 // rename moves one of the user's files to a new name, using WithNoReplace half of the time. Both
 // variants must succeed, and a duplicate execution would fail with NotFound.
 func rename(ctx context.Context, u *user.User) error {
@@ -103,6 +137,7 @@ func replace(ctx context.Context, u *user.User) error {
 	}
 
 	u.Tree.RecordRename(p, to)
+	u.Tree.File(to).Writes.Started++ // Taking over the target's object may use up a version.
 	return u.CheckAbsent(ctx, p)
 }
 

@@ -53,6 +53,11 @@ func (p *process) moveTo(mount int) {
 	p.Kernel = p.fuse.Mounts[mount].Kernel
 }
 
+// otherMount returns a random FUSE mount with the general profile, other than the process's.
+func (p *process) otherMount() int {
+	return (p.mount + 1 + p.Rand.IntN(state.GeneralMounts-1)) % state.GeneralMounts
+}
+
 // String names the process in violations.
 func (p *process) String() string {
 	return fmt.Sprintf("client %d on %s", p.ID, p.fuse.Mounts[p.mount].Daemon.Name())
@@ -86,7 +91,7 @@ func (p *process) newContent() oracle.Content {
 
 // putOutside writes a file directly to the under store.
 func (p *process) putOutside(name string, c oracle.Content) error {
-	return p.Run.Cluster.Store.Put(state.StorePath(state.FUSERoot.Join(name)), c.ID(), c.Size)
+	return p.Run.Cluster.Store.Put(state.StorePath(state.FUSEPath(name)), c.ID(), c.Size)
 }
 
 // discover makes the leader compare a file with the under store.
@@ -214,6 +219,21 @@ func (p *process) writeAll(f *kernel.File, data []byte) error {
 		at = end
 	}
 	return nil
+}
+
+// withFile opens a file, calls use and closes the file.
+func (p *process) withFile(name string, flags int, use func(*kernel.File) error) error {
+	f, err := p.Open(name, flags)
+	if err != nil {
+		return err
+	}
+	return cmp.Or(use(f), f.Close())
+}
+
+// writeFile creates or rewrites a file.
+func (p *process) writeFile(name string, data []byte) error {
+	const flags = syscall.O_WRONLY | syscall.O_CREAT | syscall.O_TRUNC
+	return p.withFile(name, flags, func(f *kernel.File) error { return p.writeAll(f, data) })
 }
 
 // ignoreReplaced returns nil for the errors that a concurrent replacement of a file may cause.

@@ -207,15 +207,15 @@ func (p *process) overwrite(f *kernel.File, offset int64, data []byte) error {
 	}
 
 	m := f.Map()
-	defer m.Unmap()
-	if _, err := m.Load(offset, len(data)); err != nil {
-		return err
+	_, err := m.Load(offset, len(data))
+	if err == nil {
+		p.think()
+		err = m.Store(offset, data)
+		p.think()
 	}
 
-	p.think()
-	err := m.Store(offset, data)
-	p.think()
-	return err
+	m.Unmap()
+	return cmp.Or(err, f.WriteBack())
 }
 
 // incrementLocked increments the counter under flock, usually through a descriptor that has been
@@ -374,10 +374,18 @@ func (l *localFile) modify() error {
 	}
 
 	data := l.randomBytes(1 + l.Rand.IntN(3*kernel.PageBytes))
+	write := func() error {
+		_, err := l.writer.Write(int64(offset), data)
+		return err
+	}
+	if l.Rand.IntN(4) == 0 {
+		clear(data)
+		write = func() error { return l.writer.Allocate(kernel.ZeroRange, int64(offset), int64(len(data))) }
+	}
+
 	l.resize(max(len(l.want), offset+len(data)))
 	copy(l.want[offset:], data)
-	_, err := l.writer.Write(int64(offset), data)
-	return err
+	return write()
 }
 
 func (l *localFile) resize(size int) {
@@ -397,10 +405,14 @@ func (l *localFile) compare(reader string, got []byte) {
 		return
 	}
 
-	at := 0
-	for at < min(len(got), len(l.want)) && got[at] == l.want[at] {
+	l.Run.Violations.Report("local-writes", "%s wrote %d bytes to %s, but %s read %d that differ from offset %d",
+		l.process, len(l.want), l.name, reader, len(got), firstDifference(got, l.want))
+}
+
+// firstDifference returns the length of the common prefix of a and b.
+func firstDifference(a, b []byte) (at int) {
+	for at < min(len(a), len(b)) && a[at] == b[at] {
 		at++
 	}
-	l.Run.Violations.Report("local-writes", "%s wrote %d bytes to %s, but %s read %d that differ from offset %d",
-		l.process, len(l.want), l.name, reader, len(got), at)
+	return at
 }

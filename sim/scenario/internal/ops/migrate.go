@@ -24,13 +24,13 @@ const (
 // become writable.
 func migrate(ctx context.Context, u *user.User) error {
 	name := "migrate-" + u.Scratch().Name()
-	_, oldURI, err := u.Run.Cluster.AddStore(name + "-old")
+	_, oldURI, err := u.Run.AddStore(name + "-old")
 	if err != nil {
 		return err
 	}
 
 	m := &admin.Migration{Path: dfs.Root.Join(name)}
-	_, m.URI, err = u.Run.Cluster.AddStore(name + "-new")
+	_, m.URI, err = u.Run.AddStore(name + "-new")
 	if err != nil {
 		return err
 	}
@@ -67,7 +67,7 @@ func migrate(ctx context.Context, u *user.User) error {
 			}
 
 			if err == nil {
-				j, err = awaitJob(ctx, u, j)
+				j, err = u.AwaitJob(ctx, j)
 			}
 			if err == nil && j.State == proto.JobState_JOB_FAILED && u.Run.MustSucceed() {
 				u.Run.Violations.Report("acknowledged", "client %d: a migration failed without faults: %v", u.ID, j)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/forebay/forebay/sim/scenario/internal/snapshots"
 	"github.com/forebay/forebay/sim/scenario/internal/tenants"
+	"github.com/forebay/forebay/sim/scenario/internal/trees"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 )
 
@@ -40,14 +41,20 @@ var ByName = map[string]Operation{
 	"flush":              flush,
 	"free":               free,
 	"fuse-append":        onFUSE((*process).appendRecords),
+	"fuse-conflict":      onFUSE((*process).conflict),
+	"fuse-disk":          onFUSE((*process).breakStaging),
+	"fuse-expire":        onFUSE((*process).expireLock),
 	"fuse-follow":        onFUSE((*process).follow),
 	"fuse-local":         onFUSE((*process).modifyLocal),
 	"fuse-lock":          onFUSE((*process).incrementLocked),
 	"fuse-patch":         onFUSE((*process).patch),
+	"fuse-ranges":        onFUSE((*process).lockRanges),
 	"fuse-read":          onFUSE((*process).readReplaced),
 	"fuse-replace":       onFUSE((*process).replaceAny),
 	"fuse-save":          onFUSE((*process).save),
 	"fuse-stale":         onFUSE((*process).readStale),
+	"fuse-tree":          onFUSE((*process).useTree),
+	"fuse-unsent":        onFUSE((*process).leaveUnsent),
 	"import":             importTree,
 	"job":                submitJob,
 	"list":               list,
@@ -86,6 +93,13 @@ var ByName = map[string]Operation{
 	"symlinks":           symlinks,
 	"tenants":            tenants.Run,
 	"token":              useToken,
+	"tree":               trees.Run,
+	"pipeline":           pipeline,
+	"overlapping-writes": overlappingWrites,
+	"read-changing":      readChanging,
+	"pin-cached":         pinCached,
+	"external-rival":     persistAfterRival,
+	"abort-write":        abortWrite,
 	"walk":               walk,
 	"write":              write,
 	"write-large":        writeLarge,

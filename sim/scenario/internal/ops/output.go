@@ -59,7 +59,7 @@ func (j *jobOutput) watchStore(ctx context.Context) error {
 	}
 
 	j.dir = dfs.Root.Join("output-" + j.dir.Name())
-	bucket, uri, err := r.Cluster.AddStore(j.dir.Name())
+	bucket, uri, err := r.AddStore(j.dir.Name())
 	if err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (j *jobOutput) announce(ctx context.Context, dir dfs.Path) error {
 // there the job adds a marker, which must be copied last.
 func (j *jobOutput) renameDirectory(ctx context.Context, staging, dir dfs.Path) error {
 	sign := dir
-	if j.isBucket {
+	if j.isBucket || j.u.Run.Spec.Store.Bucket {
 		sign = dir.Join("_SUCCESS")
 		marker := staging.Join(sign.Name())
 		_, err := j.u.Client.CreateEmpty(ctx, string(marker), client.WithWriteType(dfs.WriteAsyncThrough))

@@ -1,9 +1,11 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/oracle"
@@ -16,6 +18,10 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/security"
 )
+
+// revocationDelay is how long a removed token may still work on an open connection, with some slack
+// for slow clocks.
+const revocationDelay = 18 * time.Second
 
 // useToken follows the life of a bearer token. Its owner reads a shared file while the keys of
 // block tokens are replaced, and tries what only an admin may do. The owner is then revoked, and
@@ -51,9 +57,16 @@ func useToken(ctx context.Context, u *user.User) error {
 	check.Refused("revoked an admin with a user's token",
 		admin.For(guest).Records(revocations).Put(ctx, "admin/x", nil))
 
-	if err := admin.For(u.Client).Records(revocations).Put(ctx, "user/"+name, nil); err != nil {
+	if u.Rand.IntN(8) == 0 {
+		err = admin.For(u.Client).RevokeCredential(ctx, security.CredentialKey(security.BearerToken, name))
+		err = cmp.Or(err, u.Node.Sleep(ctx, revocationDelay))
+	} else {
+		err = admin.For(u.Client).Records(revocations).Put(ctx, "user/"+name, nil)
+	}
+	if err != nil {
 		return err
 	}
+
 	_, err = guest.Stat(ctx, "/", client.WithoutSync())
 	check.Refused("used a revoked token", err)
 	return nil

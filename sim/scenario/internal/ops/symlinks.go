@@ -50,7 +50,7 @@ func symlinks(ctx context.Context, u *user.User) error {
 
 func (t *linkedTree) mountBucket(ctx context.Context) error {
 	mount := dfs.Root.Join("links-" + t.root.Name())
-	bucket, uri, err := t.u.Run.Cluster.AddStore(mount.Name())
+	bucket, uri, err := t.u.Run.AddStore(mount.Name())
 	if err != nil {
 		return err
 	}

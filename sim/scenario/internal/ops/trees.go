@@ -37,7 +37,7 @@ func importTree(ctx context.Context, u *user.User) error {
 			if err != nil {
 				return err
 			}
-			return finishJob(ctx, u, j)
+			return u.FinishJob(ctx, j)
 		},
 		func() error { return checkImported(ctx, u, dir, stored, 0) },
 		func() error {

@@ -89,12 +89,11 @@ func newTrial(u *user.User) (_ *trial, err error) {
 		dir: dfs.Root.Join(name).Join(dataDir), stored: map[string]int64{},
 	}
 	t.mount = admin.Mount{Path: t.dir.Parent(), SyncInterval: pick(t, 0, dfs.SyncAuto, dfs.SyncNever)}
-	t.store, t.mount.URI, err = u.Run.Cluster.AddStore(name)
+	t.store, t.mount.URI, err = u.Run.AddStore(name)
 	if err != nil {
 		return nil, err
 	}
 
-	u.Run.FaultyStores = append(u.Run.FaultyStores, t.store)
 	t.versioned = pick(t, true, false)
 	if t.versioned || pick(t, true, false) {
 		t.store.MakeBucket()

@@ -2,6 +2,7 @@ package state
 
 import (
 	"math"
+	"math/rand/v2"
 	"path"
 	"slices"
 	"time"
@@ -31,6 +32,7 @@ type WorkerDisk struct {
 // Disks tracks which disk each worker has, and what faults have done to it.
 type Disks struct {
 	ByWorker []WorkerDisk // indexed by worker
+	Aiming   int          // the number of active aimed-corruption faults
 
 	w        *world.World
 	cluster  *cluster.Cluster
@@ -77,6 +79,23 @@ func (ds *Disks) watchDisks() {
 				ds.durable.RecordHit(f, ds.Of(i), 0, math.MaxInt64)
 			}
 		})
+	}
+}
+
+// Aim may damage a cached copy of c, which is about to be used, while an aimed-corruption fault is
+// active. It flips a bit in the first file with those bytes on the disk of one worker.
+func (ds *Disks) Aim(c oracle.Content, rng *rand.Rand) {
+	const patternBytes = 16
+	if ds.Aiming == 0 || c.Size < patternBytes || rng.IntN(3) > 0 {
+		return
+	}
+
+	pattern := make([]byte, patternBytes)
+	c.ID().Fill(pattern, rng.Int64N(c.Size-patternBytes+1))
+	for _, i := range rng.Perm(len(ds.cluster.Workers)) {
+		if ds.cluster.Workers[i].Corrupt(pattern) {
+			return
+		}
 	}
 }
 

@@ -74,7 +74,7 @@ func (r *State) ForeignPut(p dfs.Path, e *oracle.ForeignEntry) bool {
 		return false
 	}
 	if e.Symlink != "" {
-		return ufs.Symlink(context.Background(), s.Store, StorePath(p), e.Symlink, ufs.Attributes{}) == nil
+		return ufs.Symlink(context.Background(), s.On(nil), StorePath(p), e.Symlink, ufs.Attributes{}) == nil
 	}
 	return s.Put(StorePath(p), e.Content.ID(), e.Content.Size) == nil
 }
@@ -86,7 +86,7 @@ func (r *State) ForeignIntact(p dfs.Path, e *oracle.ForeignEntry) bool {
 	if err != nil || e.Symlink != "" {
 		return err == nil && found.Symlink == e.Symlink
 	}
-	return found.Mode == 0o644 && found.Owner == "" &&
+	return (found.Mode == 0o644 || r.Spec.Store.Bucket) && found.Owner == "" &&
 		r.Cluster.Store.HasContent(StorePath(p), e.Content.ID(), e.Content.Size)
 }
 

@@ -6,14 +6,19 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/forebay/forebay/fuse/detached"
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/kernel"
 	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/oracle/filetree"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // FUSERoot is the directory that the FUSE mounts show.
 const FUSERoot = dfs.Path("/fuse")
+
+// FUSEPath returns the path in the cluster of a path in a FUSE mount.
+func FUSEPath(p string) dfs.Path { return FUSERoot + "/" + dfs.Path(detached.ClusterName(p)) }
 
 // The numbers of FUSE mounts and of the files that they share are small, so that operations often
 // conflict.
@@ -54,6 +59,37 @@ type FUSE struct {
 	// i % GeneralMounts, because writes through a mapping are recognized by the bytes that differ.
 	Slots   []*Slot
 	Counter Counter
+
+	Trees       []*Tree
+	Outcomes    []*Outcome
+	Partitioned bool // the operation fuse-expire has cut a FUSE mount off
+}
+
+// Outcome says what a file that no process uses any more may hold in the end.
+type Outcome struct {
+	Name    string
+	Allowed [][]byte // nil stands for no file
+	// Unsent, if not nil, is the content that FUSE mount number Mount has failed to upload.
+	Unsent []byte
+	Mount  int
+}
+
+// Tree is a directory that one process at a time uses, through one FUSE mount at a time.
+type Tree struct {
+	*filetree.Tree
+	Mount  int
+	Open   []*Descriptor
+	Closed []*kernel.File // their RELEASE may be in progress
+	Busy   bool           // a process is using it
+	Rests  time.Duration  // it is not used until then
+}
+
+// Descriptor is an open file of a Tree.
+type Descriptor struct {
+	*kernel.File
+	Node      *filetree.Node
+	Flags     int
+	Temporary bool // it was opened with O_TMPFILE, and has no name yet
 }
 
 // ReplacedFile is a file that is only replaced as a whole.
@@ -105,6 +141,7 @@ func (r *State) MountFUSE() *FUSE {
 		f.Mounts = append(f.Mounts, r.Cluster.MountFUSE(name, r.Cluster.NodeConfig(i), cluster.FUSEConfig{
 			Root: FUSERoot, Dataset: i == GeneralMounts, Passthrough: r.Spec.FUSE.Passthrough,
 			StagingBytes: cmp.Or(int64(r.Spec.FUSE.StagingSize), ampleStagingBytes), WriteType: f.WriteType,
+			Leases: r.Spec.FUSE.Leases,
 			Violated: func(format string, args ...any) {
 				r.Violations.Report("kernel", "%s: %s", name, fmt.Sprintf(format, args...))
 			},

@@ -33,7 +33,7 @@ type State struct {
 	Store   ufs.Store // direct access to the under store, without latency or faults
 	Trace   *trace.Recorder
 
-	FaultyStores []*store.Store // further stores that get the faults of Cluster.Store
+	Stores []*store.Store // Cluster.Store, and those from AddStore
 
 	Oracles
 	Faults FaultHistory
@@ -79,6 +79,9 @@ type appendLog [SharedLogs][]string
 // namespace and the under store must agree at the end.
 const ContendedDir = dfs.Path("/crowd")
 
+// LocksDir has the files that all users lock.
+const LocksDir = dfs.Path("/locks")
+
 // FaultHistory records what faults have done, so that operations and checks can excuse the effects.
 type FaultHistory struct {
 	Injected        int           // number of faults so far
@@ -90,6 +93,10 @@ type FaultHistory struct {
 	Moved           []oracle.Disk // disks that an operator's mistake has attached to another worker
 	MovedUntil      time.Duration // when the last fault that moved a disk ends
 	WipedUntil      time.Duration // when the masters last stop serving another cluster
+
+	StoreFaults store.Faults // the faults that the under stores have now
+	// OnStoreChange, if not nil, is called whenever a node has changed an under store.
+	OnStoreChange func(by *world.Node)
 }
 
 // New creates the cluster and the oracles of a valid scenario.
@@ -121,7 +128,12 @@ func New(s *spec.Scenario, w *world.World, log *slog.Logger) *State {
 		n.ScaleCPU(max(s.CostScale, 1))
 	}
 
+	if s.Store.Bucket {
+		r.Cluster.Store.MakeBucket()
+	}
+
 	r.Store = r.Cluster.Store
+	r.exposeToFaults(r.Cluster.Store)
 	r.Disks = &Disks{w: w, cluster: r.Cluster, durable: &r.Durable}
 	r.Disks.watchDisks()
 
@@ -130,6 +142,26 @@ func New(s *spec.Scenario, w *world.World, log *slog.Logger) *State {
 		r.WriteTypes = append(r.WriteTypes, t)
 	}
 	return r
+}
+
+// AddStore creates another under store, which gets the same faults as Cluster.Store, and returns
+// the URI by which to mount it.
+func (r *State) AddStore(name string) (_ *store.Store, uri string, _ error) {
+	s, uri, err := r.Cluster.AddStore(name)
+	if err == nil {
+		r.exposeToFaults(s)
+	}
+	return s, uri, err
+}
+
+func (r *State) exposeToFaults(s *store.Store) {
+	r.Stores = append(r.Stores, s)
+	_ = s.SetFaults(r.Faults.StoreFaults) // Scenario.Check has validated them.
+	s.OnChange(func(by *world.Node) {
+		if r.Faults.OnStoreChange != nil {
+			r.Faults.OnStoreChange(by)
+		}
+	})
 }
 
 // MustSucceed reports whether no operation has a reason to fail: there were no faults, no buggify

@@ -53,7 +53,7 @@ func Run(ctx context.Context, u *user.User) (err error) {
 	}
 
 	mount := admin.Mount{Path: dfs.Path(t.mount), SyncInterval: pick(t, 0, dfs.SyncAuto, dfs.SyncNever)}
-	t.store, mount.URI, err = u.Run.Cluster.AddStore(name)
+	t.store, mount.URI, err = u.Run.AddStore(name)
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,8 @@ type User struct {
 	streams random.Streams
 	turns   []turn // nil until the first call of NextOperation
 
-	Snapshots Script // nil until the first operation on dataset snapshots
+	Snapshots   Script // nil until the first operation on dataset snapshots
+	FinalChecks []FinalCheck
 
 	Began   time.Duration // start of the current operation
 	Audited time.Duration // when AuditReplicas last ran
@@ -64,6 +65,15 @@ type Script interface {
 	Step(ctx context.Context) error
 	// Finish is a part of the final check, whose client is c.
 	Finish(ctx context.Context, c *client.Client) error
+}
+
+// FinalCheck is a part of the final check, whose client is c.
+type FinalCheck func(ctx context.Context, c *client.Client) error
+
+// CheckAtEnd adds a part to the final check. It drops the oldest one if there are many.
+func (u *User) CheckAtEnd(check FinalCheck) {
+	const maxChecks = 20
+	u.FinalChecks = append(u.FinalChecks[max(len(u.FinalChecks)-maxChecks, 0):], check)
 }
 
 // Population holds the users that run the workload.
@@ -101,6 +111,9 @@ func (u *User) Connect() bool {
 		cfg.MetadataCache = u.Run.Spec.MetadataCache
 		if cfg.MetadataCache { // configured like a FUSE mount
 			cfg.Coalescer.Linger = rpc.DefaultLinger
+		}
+		if u.ID%3 == 1 && len(u.Run.Spec.Limits) > 0 {
+			cfg.MetadataCacheBytes = 4 << 10
 		}
 	})
 	if err == nil && u.Run.Spec.MetadataCache && u.ID%3 == 2 {
@@ -144,9 +157,26 @@ func (u *User) NewPath(prefix string) dfs.Path {
 	return dir.Join(fmt.Sprintf("%s%d", prefix, u.Seq))
 }
 
+// LookUp gets the status of p. If no cache may answer, it checks that the response relied on a
+// leadership check that began after the call. An earlier check cannot rule out a newer leader, but
+// a stale read would result only in the rare case that one was elected meanwhile.
+func (u *User) LookUp(ctx context.Context, p dfs.Path) (*dfs.FileStatus, error) {
+	r := u.Run
+	began := r.World.Sched.Elapsed()
+	s, err := u.Client.Stat(ctx, string(p))
+
+	level, _ := wiring.Consistency(&r.Settings.Client)
+	answered := err == nil || dfs.IsKind(err, dfs.NotFound)
+	if answered && !r.Spec.MetadataCache && level != client.Stale && !r.Cluster.LeadershipCheckedSince(began) {
+		r.Violations.Report("linearizability",
+			"client %d: %s was looked up without a leadership check that began after the request", u.ID, p)
+	}
+	return s, err
+}
+
 // StatOwn gets and checks the status of one of the user's files.
 func (u *User) StatOwn(ctx context.Context, p dfs.Path) error {
-	s, err := u.Client.Stat(ctx, string(p))
+	s, err := u.LookUp(ctx, p)
 	switch {
 	case dfs.IsKind(err, dfs.NotFound):
 		u.Tree.ReportLost(p, err)
@@ -168,6 +198,7 @@ func (u *User) ReadAndCheck(ctx context.Context, p dfs.Path, want *oracle.File) 
 		length = want.Size
 	}
 
+	u.Run.Disks.Aim(want.Content, u.Rand)
 	got, err := u.fetch(ctx, p, offset, length)
 	if err == nil {
 		oracle.Contents{Log: u.Run.Violations}.CheckRead(u.ID, p, want.Content, got, offset, length)

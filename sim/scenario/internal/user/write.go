@@ -47,6 +47,7 @@ func (u *User) Put(ctx context.Context, p dfs.Path, f *oracle.File, more ...clie
 	w, err := u.create(ctx, p, f.Bytes(), opts...)
 	if err == nil {
 		u.recordAcknowledged(p, f, w.Status())
+		u.Run.Disks.Aim(f.Content, u.Rand)
 	}
 	return err
 }
@@ -98,7 +99,7 @@ func (u *User) CheckExactlyOnce(what string, p dfs.Path, err error) {
 // CheckAbsent checks that a removed path does not exist. This detects a deposed leader that serves
 // stale state.
 func (u *User) CheckAbsent(ctx context.Context, p dfs.Path) error {
-	if s, err := u.Client.Stat(ctx, string(p)); err == nil && !u.Tree.IsIndeterminate(p) {
+	if s, err := u.LookUp(ctx, p); err == nil && !u.Tree.IsIndeterminate(p) {
 		u.Tree.ReportResurrected(p, s)
 	}
 	return nil

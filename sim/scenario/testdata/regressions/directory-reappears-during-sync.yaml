@@ -45,10 +45,11 @@ faults:
       kind: cut-client
 metadataCache: true
 syncInterval: 300ms
+limits:
+    metasync.largeChunk: 3
+    worker.batchBlocks: 8
 buggify:
     - a journal entry is proposed late
-    - a listing is merged three entries at a time
-    - a report of blocks has one
     - a server admits one request at a time
     - a worker breaks off a read
 model: rough

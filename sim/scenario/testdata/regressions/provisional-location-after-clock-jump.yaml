@@ -62,10 +62,11 @@ faults:
       for: 906.193742ms
       kind: swap-tiers
 inodeStore: pebble
+limits:
+    namespace.maxBatchEffects: 1
+    ops.purgeStep: 1
 buggify:
-    - a journal entry is closed early
     - a master response is lost
     - a worker breaks off a read
-    - removed directories are purged one inode at a time
 workerLostAfter: 5s
 model: rough

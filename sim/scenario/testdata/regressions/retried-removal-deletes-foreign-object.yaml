@@ -28,11 +28,12 @@ faults:
       for: 2.822216158s
       kind: lost-replies
 metadataCache: true
+limits:
+    namespace.maxBatchEffects: 1
 buggify:
     - a call is abandoned before its entry is applied
     - a fetch fails
     - a worker breaks off a read
-    - a journal entry is closed early
 sessionTimeout: 12s
 workerLostAfter: 5s
 model: rough
