@@ -7,57 +7,63 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 )
 
-// fakeCampaign returns a campaign that builds and runs nothing, and looks up each verdict by the
-// mutant's name.
-func fakeCampaign(unchanged verdict, verdicts map[string]verdict) (*campaign, *bytes.Buffer) {
+// fakeChecker builds and runs nothing, and looks up each verdict by the mutant's name.
+type fakeChecker struct {
+	unchanged error
+	verdicts  map[string]verdict
+}
+
+func (f fakeChecker) checkUnchanged(context.Context, []*mutant) error { return f.unchanged }
+
+func (f fakeChecker) check(_ context.Context, m *mutant, passed int) (verdict, error) {
+	if m.Name == "broken" {
+		return verdict{}, errors.New("does not build")
+	}
+	if v := f.verdicts[m.Name]; v.seed == 0 || v.seed > passed {
+		return v, nil
+	}
+	return verdict{}, nil
+}
+
+func fakeCampaign(unchanged error, verdicts map[string]verdict) (*campaign, *bytes.Buffer) {
 	var progress bytes.Buffer
-	return &campaign{
-		dir: "d", jobs: 2, progress: &progress,
-		build: func(_ context.Context, _ string, m *mutant, _ string) error {
-			if m != nil && m.Name == "broken" {
-				return errors.New("does not build")
-			}
-			return nil
-		},
-		sweep: func(_ context.Context, binary string, _ int, _ time.Duration, _ *skippedSeeds) (verdict, error) {
-			if name := filepath.Base(binary); name != "unchanged" {
-				return verdicts[name], nil
-			}
-			return unchanged, nil
-		},
-	}, &progress
+	return &campaign{checker: fakeChecker{unchanged, verdicts}, seeds: 10, jobs: 2, progress: &progress}, &progress
 }
 
 func namedMutants(names ...string) (all []*mutant) {
 	for _, name := range names {
-		all = append(all, &mutant{Name: name, Seeds: 10, Contract: "linearizability", Bug: "of " + name})
+		all = append(all, &mutant{Name: name, Contract: "linearizability", Bug: "of " + name})
 	}
 	return all
 }
 
 // TestOutcomes checks how each possible outcome appears in the table, the JSON report and the
-// overall result.
+// overall result. Only the sweep counts toward the rate.
 func TestOutcomes(t *testing.T) {
-	mutants := namedMutants("shown", "hidden", "broken", "excuse", "boast", "whole")
-	mutants[3].Explained, mutants[4].Explained = "equivalent", "equivalent"
+	mutants := namedMutants("shown", "hidden", "broken", "excused", "tested", "test-passes", "swept-first")
+	mutants[3].Why = "equivalent"
+	for _, m := range mutants[4:] {
+		m.ShownBy, m.Why = testRef{"./p", "TestP"}, "it is rare"
+	}
 
-	c, progress := fakeCampaign(verdict{}, map[string]verdict{
-		"shown": {failed: true, seed: 3, message: "it is lost"},
-		"boast": {failed: true, seed: 4, message: "shown all the same"},
-		"whole": {failed: true, unreached: true, message: "sim: no seed reached [read]"},
+	c, progress := fakeCampaign(nil, map[string]verdict{
+		"shown": {failed: true, seed: 3, message: "it is lost"}, "hidden": {reachedBy: 2},
+		"swept-first": {failed: true},
 	})
+	c.test = func(_ context.Context, m *mutant) (verdict, error) { return verdict{failed: m.Name == "tested"}, nil }
 
 	results, err := c.run(t.Context(), mutants)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	for i, want := range []string{killed, survived, invalid, explained, wronglyKilled, killed} {
+	for i, want := range []string{killed, survived, invalid, explained, killedByTest, survived, killed} {
 		if results[i].Outcome != want || results[i].Name != mutants[i].Name {
 			t.Errorf("%s: %s, want %s", mutants[i].Name, results[i].Outcome, want)
 		}
@@ -67,22 +73,22 @@ func TestOutcomes(t *testing.T) {
 	printTable(&table, results, time.Second)
 
 	for _, want := range []string{
-		"it is lost", "SURVIVED: hidden: of hidden", "INVALID: broken: of broken: does not build", "KILLED: boast",
-		"6 mutants in 1 s: 2 killed, 0 killed by a test, 1 explained, 1 survived, 1 killed though " +
-			"explained, 1 invalid",
+		"it is lost", "SURVIVED: hidden: of hidden", "INVALID: broken: of broken: does not build",
+		"7 mutants in 1 s: the sweep reached 3 and killed 2 (28.6%)",
+		"1 killed by a test, 1 explained, 2 survived, 1 invalid",
 	} {
 		if !strings.Contains(table.String(), want) {
 			t.Errorf("the table lacks %q:\n%s", want, &table)
 		}
 	}
 
-	if !strings.Contains(progress.String(), "6 of 6, about 0s to go") {
+	if !strings.Contains(progress.String(), "7 of 7, about 0s to go") {
 		t.Errorf("progress:\n%s", progress)
 	}
-	if err := checkResults(results); err == nil || !strings.Contains(err.Error(), "3 of 6") {
+	if err := checkResults(results); err == nil || !strings.Contains(err.Error(), "3 of 7") {
 		t.Errorf("%v", err)
 	}
-	if err := checkResults([]result{results[0], results[3], results[5]}); err != nil {
+	if err := checkResults([]result{results[0], results[3], results[4]}); err != nil {
 		t.Errorf("expected outcomes were rejected: %v", err)
 	}
 
@@ -100,73 +106,22 @@ func TestOutcomes(t *testing.T) {
 			Seed int
 		}
 	}
-	if err != nil || json.Unmarshal(text, &back) != nil || back.Killed != 2 || len(back.Mutants) != 6 ||
+	if err != nil || json.Unmarshal(text, &back) != nil || back.Killed != 2 || len(back.Mutants) != 7 ||
 		back.Mutants[0].Seed != 3 || back.Command != "mutants -x" {
 		t.Errorf("%v\n%s", err, text)
 	}
 }
 
-// TestBounds checks mutants that lower a limit in addition to injecting a bug. Such a mutant is
-// invalid if the lower limit alone causes a failure. Otherwise it is simulated with both edits.
-func TestBounds(t *testing.T) {
-	for _, alone := range []verdict{{}, {failed: true, seed: 2, message: "too low"}} {
-		c, _ := fakeCampaign(verdict{}, nil)
-		var built *mutant
-		c.build = func(_ context.Context, _ string, m *mutant, _ string) error { built = m; return nil }
-
-		c.sweep = func(context.Context, string, int, time.Duration, *skippedSeeds) (verdict, error) {
-			switch {
-			case built == nil:
-				return verdict{}, nil
-			case len(built.edits) == 1:
-				return alone, nil
-			}
-			return verdict{failed: true, seed: 9}, nil
-		}
-
-		m := namedMutants("m")
-		m[0].edits = []edit{{find: "bug"}, {find: "bound", bound: true}}
-		want := killed
-		if alone.failed {
-			want = invalid
-		}
-		if results, err := c.run(t.Context(), m); err != nil || results[0].Outcome != want ||
-			(alone.failed && !strings.Contains(results[0].Message, "bounds alone fail seed 2")) {
-			t.Errorf("%+v: %+v, %v", alone, results, err)
-		}
-	}
-}
-
-// TestUnchangedTree checks that a seed that fails on the unchanged code stops the command, unless
-// -skip-failing-seeds is set. It also checks that missing coverage does not count as detecting a
-// bug if the unchanged code lacks that coverage too.
+// TestUnchangedTree checks that a failure of the unchanged code stops the command, and so does an
+// interruption.
 func TestUnchangedTree(t *testing.T) {
-	c, _ := fakeCampaign(verdict{failed: true, seed: 5, message: "it is lost"}, nil)
-	if _, err := c.run(t.Context(), namedMutants("a")); err == nil || !strings.Contains(err.Error(), "fails seed 5") {
+	failure := errors.New("seed 5 fails")
+	c, _ := fakeCampaign(failure, nil)
+	if _, err := c.run(t.Context(), namedMutants("a")); !errors.Is(err, failure) {
 		t.Errorf("%v", err)
 	}
 
-	c.skipFailingSeeds = true
-	c.sweep = func(_ context.Context, _ string, _ int, _ time.Duration, skipped *skippedSeeds) (verdict, error) {
-		for seed := range 7 {
-			if (seed == 5 || seed == 6) && !skipped.skip(seed) {
-				return verdict{failed: true, seed: seed}, nil
-			}
-		}
-		return verdict{}, nil
-	}
-
-	if results, err := c.run(t.Context(), namedMutants("a")); err != nil || results[0].Outcome != survived ||
-		len(c.skipped.seeds) != 2 {
-		t.Errorf("failing seeds were not skipped: %v, %v, %v", results, err, c.skipped)
-	}
-
-	missing := verdict{failed: true, unreached: true, message: "sim: no seed reached [read]"}
-	c, _ = fakeCampaign(missing, map[string]verdict{"a": missing})
-	if results, err := c.run(t.Context(), namedMutants("a")); err != nil || results[0].Outcome != survived {
-		t.Errorf("%+v, %v", results, err)
-	}
-
+	c, _ = fakeCampaign(nil, nil)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	if _, err := c.run(ctx, namedMutants("a", "b")); !errors.Is(err, context.Canceled) {
@@ -174,24 +129,47 @@ func TestUnchangedTree(t *testing.T) {
 	}
 }
 
-// TestScanSweepOutput checks that the verdict holds the first failing seed, or the panic message of
-// a crashed process.
-func TestScanSweepOutput(t *testing.T) {
-	for text, want := range map[string]verdict{
-		"sim: 50 of 100 seeds\nsim: seed 60: left out\nsim: seed 61: at 3s: lost\nsim: seed 70: x\n": {
-			failed: true, seed: 61, message: "at 3s: lost",
-		},
-		"sim: 50 of 100 seeds\n": {},
-		"sim: no seed reached [list]: run more seeds\n": {
-			failed: true, unreached: true, message: "sim: no seed reached [list]: run more seeds",
-		},
-		"panic: what\n\ngoroutine 1\n": {failed: true, message: "panic: what"},
-		"fatal error: all goroutines are asleep\n": {
-			failed: true, message: "fatal error: all goroutines are asleep",
-		},
+// TestSeedsFor checks which seeds are run for a mutant, and which count as reaching it.
+func TestSeedsFor(t *testing.T) {
+	const source = `package a
+
+import "io"
+
+const limit = 1
+
+func f(err error) int {
+	if err == io.EOF {
+		return limit
+	}
+	return 0
+}
+`
+
+	files := []string{"a.go"}
+	var c coverage
+	for _, profile := range []string{
+		"mode: set\n" + module + "a.go:7.23,8.19 1 0\n" + module + "b.go:7.23,12.2 1 1\n",
+		module + "a.go:7.23,8.19 1 1\n" + module + "a.go:8.19,10.3 1 0\n",
+		module + "a.go:7.23,8.19 1 1\n" + module + "a.go:8.19,10.3 1 1\n",
 	} {
-		if got := scanSweepOutput(strings.NewReader(text), &skippedSeeds{seeds: map[int]bool{60: true}}); got != want {
-			t.Errorf("%q: %+v, want %+v", text, got, want)
+		c = append(c, executedBlocks([]byte(profile), files))
+	}
+
+	withImport := edit{"a.go", `"io"`, `"io"; import "os"`}
+	for _, want := range []struct {
+		edit      edit
+		seeds     []int
+		reachedBy int
+	}{
+		{edit{"a.go", "err == io.EOF", "err != nil"}, []int{2, 3}, 2},
+		{edit{"a.go", "if err == io.EOF {\nreturn limit", "if err == io.EOF {\nreturn 2"}, []int{2, 3}, 1},
+		{edit{"a.go", "limit = 1", "limit = 2"}, []int{1, 2, 3}, 0},
+	} {
+		m := &mutant{edits: []edit{withImport, want.edit}}
+		sites, err := m.sites(func(string) (string, error) { return source, nil })
+		seeds, reachedBy := c.seedsFor(sites)
+		if err != nil || !slices.Equal(seeds, want.seeds) || reachedBy != want.reachedBy {
+			t.Errorf("%q: seeds %v, reached by %d, %v", want.edit.replace, seeds, reachedBy, err)
 		}
 	}
 }
@@ -199,7 +177,7 @@ func TestScanSweepOutput(t *testing.T) {
 // TestOptions checks that invalid flags and unknown mutant names are rejected.
 func TestOptions(t *testing.T) {
 	for _, args := range [][]string{
-		{"extra"}, {"-jobs", "0"}, {"-jobs", "3"}, {"-seeds", "-1"}, {"-seeds", "99999999"}, {"-bogus"},
+		{"extra"}, {"-jobs", "0"}, {"-seeds", "-1"}, {"-seeds", "99999999"}, {"-bogus"},
 	} {
 		if _, err := parseOptions(args, &bytes.Buffer{}); err == nil {
 			t.Errorf("%q was accepted", args)
@@ -217,36 +195,5 @@ func TestOptions(t *testing.T) {
 		if _, err := selectMutants(all, only); err == nil {
 			t.Errorf("%q was accepted", only)
 		}
-	}
-}
-
-// TestLateSeedIsCheckedUnchanged checks that a high seed does not count as a detection if it also
-// fails without the bug.
-func TestLateSeedIsCheckedUnchanged(t *testing.T) {
-	const late = usualSeeds + 1
-	c, _ := fakeCampaign(verdict{}, nil)
-	c.sweep = func(_ context.Context, _ string, seeds int, _ time.Duration, _ *skippedSeeds) (verdict, error) {
-		return verdict{failed: seeds >= late, seed: late}, nil
-	}
-
-	if _, err := c.run(t.Context(), []*mutant{{Name: "late", Seeds: late}}); err == nil {
-		t.Error("the failure of the unchanged tree went unnoticed")
-	}
-}
-
-// TestSweepBeforeTest checks that a mutant with both seeds and a test is credited to the test only
-// if the sweep misses it.
-func TestSweepBeforeTest(t *testing.T) {
-	c, _ := fakeCampaign(verdict{}, map[string]verdict{"found": {failed: true, seed: 2}})
-	c.test = func(context.Context, string, string, *mutant) (verdict, error) { return verdict{failed: true}, nil }
-
-	mutants := namedMutants("found", "missed")
-	for _, m := range mutants {
-		m.ShownBy = testRef{"./p", "TestP"}
-	}
-
-	results, err := c.run(t.Context(), mutants)
-	if err != nil || results[0].Outcome != killed || results[1].Outcome != killedByTest {
-		t.Errorf("%+v, %v", results, err)
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"path/filepath"
 )
 
-// checkpoint is a directory with a file for each mutant that has had its expected outcome. The
-// empty string saves nothing.
+// checkpoint is a directory with a file for each mutant that has been swept. The empty string saves
+// nothing.
 type checkpoint string
 
-// path returns the file for m. It changes with m's edits, seeds, test and explanation.
+// path returns the file for m. It changes with m's edits.
 func (c checkpoint) path(m *mutant) string {
-	sum := sha256.Sum256(fmt.Appendf(nil, "%+v", *m))
+	sum := sha256.Sum256(fmt.Appendf(nil, "%+v", m.edits))
 	return filepath.Join(string(c), fmt.Sprintf("%s-%x.json", m.Name, sum[:8]))
 }
 
@@ -24,16 +24,16 @@ func (c checkpoint) load(m *mutant) (r result, found bool) {
 		return r, false
 	}
 
-	saved := *m
-	r.mutant = &saved
+	r.mutant = new(mutant)
 	text, err := os.ReadFile(c.path(m))
 	found = err == nil && json.Unmarshal(text, &r) == nil
+	r.mutant = m // Its description may have changed.
 	return r, found
 }
 
-// save records r, unless its outcome is unexpected.
+// save records r, unless the mutant is invalid.
 func (c checkpoint) save(r result) error {
-	if c == "" || !r.expected() {
+	if c == "" || r.Outcome == invalid {
 		return nil
 	}
 

@@ -2,16 +2,21 @@ package main
 
 import "testing"
 
-// TestResume checks that a second campaign runs only the mutants that survived or have changed.
+// TestResume checks that a second campaign keeps the kills of unchanged mutants, and gives the
+// survivors only the seeds that they have not passed.
 func TestResume(t *testing.T) {
 	dir := checkpoint(t.TempDir())
-	mutants := namedMutants("done", "edited", "survivor")
-	run := func(commit string) []result {
-		c, _ := fakeCampaign(verdict{}, map[string]verdict{
-			"done": {failed: true, seed: 3}, "edited": {failed: true, seed: 4},
-		})
+	mutants := namedMutants("done", "edited", "early", "late")
+
+	run := func(seeds int, killedBy map[string]int) []result {
+		verdicts := map[string]verdict{}
+		for name, seed := range killedBy {
+			verdicts[name] = verdict{failed: true, seed: seed}
+		}
+
+		c, _ := fakeCampaign(nil, verdicts)
 		c.checkpoint = dir
-		c.commit = commit
+		c.seeds = seeds
 
 		results, err := c.run(t.Context(), mutants)
 		if err != nil {
@@ -20,16 +25,13 @@ func TestResume(t *testing.T) {
 		return results
 	}
 
-	run("first")
+	run(10, map[string]int{"done": 3, "edited": 4})
 	mutants[1].edits = []edit{{find: "other code"}}
-	results := run("second")
+	results := run(20, map[string]int{"done": 1, "edited": 2, "early": 10, "late": 11})
 
-	for i, want := range []string{"first", "second", "second"} {
-		if results[i].Commit != want {
-			t.Errorf("%s last ran at the %s commit, want the %s", mutants[i].Name, results[i].Commit, want)
+	for i, want := range []int{3, 2, 0, 11} {
+		if results[i].Seed != want {
+			t.Errorf("%s was killed by seed %d, want %d", mutants[i].Name, results[i].Seed, want)
 		}
-	}
-	if r := results[0]; r.Outcome != killed || r.Seed != 3 {
-		t.Errorf("the saved result is %+v", r)
 	}
 }

@@ -1,16 +1,15 @@
 // Command forebay-mutants runs mutation tests. It injects known bugs ("mutants") into the
-// production code, one at a time, and checks that randomized simulations ('forebay-lab sim sweep')
-// detect each. The bugs are the .mutant files in sim/mutants. With -real it uses
-// linearizability/mutants and runs the linearizability checker on real masters instead. A mutant
-// can also name a unit test that must fail.
+// production code, one at a time, and measures how many of them the seeds of 'make sim' reach and
+// detect. The bugs are the .mutant files in sim/mutants. With -real it uses linearizability/mutants
+// and runs the linearizability checker on real masters instead.
 //
 // The checkout is never modified: each mutant is built in a temporary directory with go build
 // -overlay. The command fails if the unchanged code fails, if a mutant no longer applies or builds,
-// or if a bug goes undetected. A mutant's file may instead explain why its bug cannot be detected.
-// The command then fails if that bug is detected. See docs/guide/mutation-testing.md.
+// or if a bug goes undetected and its file does not say why. See docs/guide/mutation-testing.md.
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -18,22 +17,26 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/forebay/forebay/sim/scenario/spec"
 )
+
+const simMutants = "sim/mutants"
 
 // options holds the command-line flags.
 type options struct {
-	root             string
-	only             string
-	seeds            int
-	sweepAll         int
-	jobs             int
-	json             string
-	checkpoint       string
-	skipFailingSeeds bool
-	real             bool
+	root       string
+	only       string
+	seeds      int
+	from       string
+	jobs       int
+	json       string
+	checkpoint string
+	real       bool
 }
 
 func main() {
@@ -53,16 +56,14 @@ func parseOptions(args []string, help io.Writer) (options, error) {
 	f.StringVar(&o.root, "root", ".", "root `directory` of the checkout")
 	f.StringVar(&o.only, "only", "",
 		"run only the mutants with these comma-separated `names`; a trailing * matches any suffix")
-	f.IntVar(&o.seeds, "seeds", 0, "override the number of seeds in each mutant's file")
-	f.IntVar(&o.sweepAll, "sweep-all", 0, "also sweep the mutants that name a test, with this number of `seeds`")
-	f.IntVar(&o.jobs, "jobs", 2, "number of mutants to run concurrently, 1 or 2")
-	f.BoolVar(&o.skipFailingSeeds, "skip-failing-seeds", false,
-		"ignore seeds that fail on the unchanged tree, instead of stopping")
+	f.StringVar(&o.from, "from", "", "read the mutants from `directory` instead of "+simMutants)
+	f.IntVar(&o.seeds, "seeds", 0, "number of seeds; the default is that of 'make sim'")
+	f.IntVar(&o.jobs, "jobs", runtime.NumCPU(), "number of mutants to run concurrently")
 	f.BoolVar(&o.real, "real", false,
 		"run the mutants in "+realMutants+" against real masters with forebay-lab check, one at a time")
 	f.StringVar(&o.json, "json", "", "write the results as JSON to `file`")
 	f.StringVar(&o.checkpoint, "checkpoint", "",
-		"save each expected outcome in `directory`, and skip the mutants that already have one there")
+		"save each outcome in `directory`, and skip the kills and the seeds that are already there")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -70,13 +71,19 @@ func parseOptions(args []string, help io.Writer) (options, error) {
 	switch {
 	case f.NArg() > 0:
 		return o, fmt.Errorf("unexpected argument %q: see -help", f.Arg(0))
-	case o.jobs < 1 || o.jobs > 2:
-		return o, fmt.Errorf("-jobs %d: want 1 or 2", o.jobs)
-	case o.sweepAll < 0 || o.sweepAll > maxSeeds:
-		return o, fmt.Errorf("-sweep-all %d: want 0 to %d", o.sweepAll, maxSeeds)
+	case o.jobs < 1:
+		return o, fmt.Errorf("-jobs %d: want at least 1", o.jobs)
 	case o.seeds < 0 || o.seeds > maxSeeds:
-		return o, fmt.Errorf("-seeds %d: want 1 to %d, or 0 to use each file's value", o.seeds, maxSeeds)
+		return o, fmt.Errorf("-seeds %d: want 1 to %d, or 0 for the default", o.seeds, maxSeeds)
 	}
+
+	if o.real {
+		o.from = cmp.Or(o.from, filepath.Join(o.root, realMutants))
+		o.seeds = cmp.Or(o.seeds, realSeeds)
+		o.jobs = 1
+	}
+	o.from = cmp.Or(o.from, filepath.Join(o.root, simMutants))
+	o.seeds = cmp.Or(o.seeds, spec.SweepSeeds)
 	return o, nil
 }
 
@@ -92,12 +99,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 		return err
 	}
 
-	from := "sim/mutants"
-	if o.real {
-		from, o.jobs = realMutants, 1
-	}
-
-	all, err := load(filepath.Join(o.root, filepath.FromSlash(from)))
+	all, err := load(o.from)
 	if err != nil {
 		return err
 	}
@@ -107,14 +109,6 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 		return err
 	}
 
-	for _, m := range chosen {
-		if m.Seeds == 0 {
-			m.Seeds = o.sweepAll
-		} else if o.seeds > 0 {
-			m.Seeds = o.seeds
-		}
-	}
-
 	dir, err := os.MkdirTemp("", "mutants-")
 	if err != nil {
 		return err
@@ -122,11 +116,13 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 	defer func() { _ = os.RemoveAll(dir) }()
 
 	c := &campaign{
-		root: o.root, dir: dir, jobs: o.jobs, progress: progress, build: build, sweep: sweep, test: runTest,
-		skipFailingSeeds: o.skipFailingSeeds, checkpoint: checkpoint(o.checkpoint), commit: commitOf(ctx, o.root),
+		checker: &simulator{root: o.root, dir: dir, seeds: o.seeds, jobs: o.jobs},
+		test:    func(ctx context.Context, m *mutant) (verdict, error) { return runTest(ctx, o.root, dir, m) },
+		seeds:   o.seeds, jobs: o.jobs, progress: progress, checkpoint: checkpoint(o.checkpoint),
+		commit: commitOf(ctx, o.root),
 	}
 	if o.real {
-		c.build, c.sweep = buildReal, checkReal
+		c.checker = realMasters{root: o.root, dir: dir, seeds: o.seeds}
 	}
 
 	start := time.Now()
@@ -137,7 +133,7 @@ func command(ctx context.Context, args []string, out, progress io.Writer) error 
 
 	printTable(out, results, time.Since(start))
 	if o.json != "" {
-		if err := writeJSON(o.json, newReport(commitOf(ctx, o.root), args, results)); err != nil {
+		if err := writeJSON(o.json, newReport(c.commit, args, results)); err != nil {
 			return err
 		}
 	}

@@ -43,21 +43,42 @@ func scan(source string) []lexeme {
 	}
 }
 
-// replaceCode replaces the code find in source, ignoring layout and comments. It returns the number
-// of matches, and changes source only if there is exactly one.
-func replaceCode(source, find, replacement string) (changed string, matches int) {
-	all, want := scan(source), scan(find)
-	var start, end int
+// findCode returns the last occurrence of code in source, and the number of occurrences.
+func findCode(source, code string) (found []lexeme, matches int) {
+	all, want := scan(source), scan(code)
 	for i := 0; len(want) > 0 && i+len(want) <= len(all); i++ {
 		if slices.EqualFunc(all[i:i+len(want)], want, func(a, b lexeme) bool { return a.text == b.text }) {
 			matches++
-			start, end = all[i].start, all[i+len(want)-1].end
+			found = all[i : i+len(want)]
 		}
 	}
+	return found, matches
+}
 
+// firstDifference returns the offset of the first token in source that replaceCode would change, or
+// of the token after which it would only add code.
+func firstDifference(source, find, replacement string) (offset int, ok bool) {
+	found, matches := findCode(source, find)
+	if matches != 1 {
+		return 0, false
+	}
+
+	other := scan(replacement)
+	i := 0
+	for i < len(found)-1 && i < len(other) && found[i].text == other[i].text {
+		i++
+	}
+	return found[i].start, true
+}
+
+// replaceCode replaces the code find in source, ignoring layout and comments. It returns the number
+// of matches, and changes source only if there is exactly one.
+func replaceCode(source, find, replacement string) (changed string, matches int) {
+	found, matches := findCode(source, find)
 	if matches != 1 {
 		return source, matches
 	}
+	start, end := found[0].start, found[len(found)-1].end
 
 	// The match ends at its last token, so a following comma or newline stays in the source. Trim
 	// the replacement to its tokens too, or that separator would appear twice.

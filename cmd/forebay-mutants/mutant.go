@@ -7,13 +7,11 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 )
 
-// maxSeeds limits the number of simulated runs that a mutant may ask for. A bug that needs more
-// runs would not be found in practice.
+// maxSeeds limits the length of a sweep. A bug that needs more seeds would not be found in
+// practice.
 const maxSeeds = 10_000
 
 // suffix is the file name extension of mutants.
@@ -24,7 +22,6 @@ const suffix = ".mutant"
 //	file: system/master/readindex.go
 //	bug: a read is served without a leadership check
 //	contract: linearizability
-//	seeds: 50
 //	--- find
 //		if err := r.j.VerifyLeader(ctx); err != nil {
 //			return err
@@ -34,36 +31,25 @@ const suffix = ".mutant"
 //
 // The code to find must occur exactly once in its file, ignoring layout and comments. There can be
 // several find/replace pairs, and "--- in system/.../other.go" before a pair switches to another
-// file. If the bug appears only at a limit that small runs never reach, a "--- bound"/"--- replace"
-// pair lowers the limit. The seeds must pass with only that pair applied.
+// file.
 //
-// If no seed can detect the bug, the file names a test and a reason instead of seeds:
+// If the sweep misses the bug, the file says why, and may name a test that detects it:
 //
 //	shown-by: ./system/master/internal/namespace TestPermissions
 //	why: all simulated users are the superuser
 type mutant struct {
-	Name     string `json:"name"`
-	File     string `json:"file"` // slash-separated, relative to the checkout
-	Bug      string `json:"bug"`
-	Contract string `json:"contract"`
-	// Seeds is the number of simulated runs, with seeds starting at 1, within which the bug must be
-	// detected. It is 0 if ShownBy names a unit test instead, except with -sweep-all.
-	Seeds   int     `json:"seeds,omitempty"`
-	ShownBy testRef `json:"shownBy,omitzero"`
-	Why     string  `json:"why,omitempty"` // why the simulator cannot detect the bug, so that ShownBy is needed
-	// Explained says why the simulator cannot detect the bug. It is empty if the bug must be
-	// detected.
-	Explained string `json:"explained,omitempty"`
-	edits     []edit
+	Name     string  `json:"name"`
+	File     string  `json:"file"` // slash-separated, relative to the checkout
+	Bug      string  `json:"bug"`
+	Contract string  `json:"contract"`
+	Source   string  `json:"source,omitempty"` // the report of a similar bug in another system
+	ShownBy  testRef `json:"shownBy,omitzero"`
+	Why      string  `json:"why,omitempty"` // why the sweep misses the bug
+	edits    []edit
 }
 
 // edit replaces one piece of code in one file.
-type edit struct {
-	file, find, replace string
-	// bound marks an edit that only lowers a limit, so that small simulations reach it. Such an
-	// edit must cause no failure by itself.
-	bound bool
-}
+type edit struct{ file, find, replace string }
 
 // load reads the mutants in dir, sorted by name. It reports all parse errors together.
 func load(dir string) ([]*mutant, error) {
@@ -96,7 +82,7 @@ func parse(name, text string) (*mutant, error) {
 	m := &mutant{Name: name}
 	var errs []error
 	addError := func(format string, args ...any) {
-		errs = append(errs, fmt.Errorf("sim/mutants/%s%s: "+format, append([]any{name, suffix}, args...)...))
+		errs = append(errs, fmt.Errorf("%s%s: "+format, append([]any{name, suffix}, args...)...))
 	}
 	head, body, _ := strings.Cut("\n"+text, "\n---")
 	seen := map[string]bool{}
@@ -116,9 +102,9 @@ func parse(name, text string) (*mutant, error) {
 		}
 	}
 
-	needed, not := []string{"file", "bug", "contract", "seeds"}, []string{"why"}
+	needed := []string{"file", "bug", "contract"}
 	if seen["shown-by"] {
-		needed, not = []string{"file", "bug", "contract", "why"}, []string{"seeds", "explained"}
+		needed = append(needed, "why")
 	}
 
 	for _, key := range needed {
@@ -127,20 +113,10 @@ func parse(name, text string) (*mutant, error) {
 		}
 	}
 
-	for _, key := range not {
-		if seen[key] {
-			addError("%s is out of place: use either shown-by and why, or seeds and optionally explained", key)
-		}
-	}
-
 	var err error
 	m.edits, err = parseEdits(m.File, "---"+body)
 	if err != nil {
 		addError("%w", err)
-	}
-
-	if seen["shown-by"] && m.bounds() != nil {
-		addError("--- bound cannot be used with shown-by: a test sets its own limits")
 	}
 	return m, errors.Join(errs...)
 }
@@ -158,26 +134,20 @@ func (m *mutant) set(key, value string) error {
 		m.Bug = value
 	case "contract":
 		m.Contract = value
-	case "explained":
-		m.Explained = value
+	case "source":
+		m.Source = value
 	case "why":
 		m.Why = value
 	case "shown-by":
 		return m.ShownBy.set(value)
-	case "seeds":
-		n, err := strconv.Atoi(value)
-		if err != nil || n < 1 || n > maxSeeds {
-			return fmt.Errorf("seeds %q: want 1 to %d", value, maxSeeds)
-		}
-		m.Seeds = n
 	default:
-		return fmt.Errorf("unknown key %q: want file, bug, contract, and seeds, explained, or shown-by and why", key)
+		return fmt.Errorf("unknown key %q: want file, bug, contract, source, why or shown-by", key)
 	}
 	return nil
 }
 
-// parseEdits parses the text after the header. Each edit is an optional "in" marker, a "find" or
-// "bound" marker, and a "replace" marker. The last line must be the "end" marker.
+// parseEdits parses the text after the header. Each edit is an optional "in" marker, a "find"
+// marker, and a "replace" marker. The last line must be the "end" marker.
 func parseEdits(file, text string) ([]edit, error) {
 	var edits []edit
 	var into *string // the string that receives the lines after the last marker
@@ -192,8 +162,8 @@ func parseEdits(file, text string) ([]edit, error) {
 			if err := checkFile(file); err != nil {
 				return nil, err
 			}
-		case (marker == "find" || marker == "bound") && (into == nil || into == &edits[last].replace):
-			edits = append(edits, edit{file: file, bound: marker == "bound"})
+		case marker == "find" && (into == nil || into == &edits[last].replace):
+			edits = append(edits, edit{file: file})
 			into = &edits[last+1].find
 		case marker == "replace" && last >= 0 && into == &edits[last].find:
 			into = &edits[last].replace
@@ -209,9 +179,6 @@ func parseEdits(file, text string) ([]edit, error) {
 }
 
 func checkEdits(edits []edit) error {
-	if !slices.ContainsFunc(edits, func(e edit) bool { return !e.bound }) {
-		return errors.New("the file has only bound edits and no bug")
-	}
 	for i, e := range edits {
 		if e.find == "" || e.find == e.replace {
 			return fmt.Errorf("edit %d finds nothing or changes nothing", i+1)
@@ -245,23 +212,12 @@ func (m *mutant) apply(read func(file string) (string, error)) (map[string]strin
 		source, n := replaceCode(source, e.find, e.replace)
 		if n != 1 {
 			return nil, fmt.Errorf(
-				"edit %d: the code occurs %d times in %s, want once: update sim/mutants/%s%s to match the source",
+				"edit %d: the code occurs %d times in %s, want once: update %s%s to match the source",
 				i+1, n, e.file, m.Name, suffix)
 		}
 		changed[e.file] = source
 	}
 	return changed, nil
-}
-
-// bounds returns a copy of m that has only the edits that lower limits, and so has no bug. It
-// returns nil if m has no such edits.
-func (m *mutant) bounds() *mutant {
-	control := *m
-	control.edits = slices.DeleteFunc(slices.Clone(m.edits), func(e edit) bool { return !e.bound })
-	if len(control.edits) == 0 {
-		return nil
-	}
-	return &control
 }
 
 // inCheckout returns a function that reads files below root, for use with apply.

@@ -10,7 +10,7 @@ import (
 const validMutant = `file: system/a/b.go
 bug: it forgets
 contract: durability
-seeds: 7
+source: https://example.com/1
 --- find
 	one
 --- replace
@@ -30,13 +30,12 @@ func TestParse(t *testing.T) {
 	}
 
 	if m.Name != "name" || m.File != "system/a/b.go" || m.Bug != "it forgets" ||
-		m.Contract != "durability" || m.Seeds != 7 ||
-		m.Explained != "" {
+		m.Contract != "durability" || m.Source != "https://example.com/1" {
 		t.Errorf("%+v", m)
 	}
 
-	if len(m.edits) != 2 || m.edits[0] != (edit{m.File, "\tone\n", "\tuno\n", false}) ||
-		m.edits[1] != (edit{m.File, "two\n", "", false}) {
+	if len(m.edits) != 2 || m.edits[0] != (edit{m.File, "\tone\n", "\tuno\n"}) ||
+		m.edits[1] != (edit{m.File, "two\n", ""}) {
 		t.Errorf("%+v", m.edits)
 	}
 
@@ -45,50 +44,30 @@ func TestParse(t *testing.T) {
 		m.edits[0].replace != "\tuno\n" {
 		t.Errorf("%v, %+v", err, m.edits)
 	}
-	if m.bounds() != nil {
-		t.Error("bounds is not nil for a mutant without bound edits")
-	}
-
-	m, err = parse("name", strings.Replace(validMutant, "--- find\ntwo", "--- bound\ntwo", 1))
-	if err != nil || m.edits[0].bound || !m.edits[1].bound || len(m.bounds().edits) != 1 ||
-		m.bounds().edits[0] != m.edits[1] || len(m.edits) != 2 {
-		t.Errorf("%v, %v", err, m.edits)
-	}
-
-	m, err = parse("name",
-		strings.Replace(validMutant, "seeds: 7\n", "seeds: 7\nexplained: not in the model: see the guide\n", 1))
-	if err != nil || m.Explained != "not in the model: see the guide" {
-		t.Errorf("%v, %+v", err, m)
-	}
 }
 
 // TestParseErrors checks that all errors in a file are reported together, with the file's name.
 func TestParseErrors(t *testing.T) {
 	change := func(from, to string) string { return strings.Replace(validMutant, from, to, 1) }
 	for name, c := range map[string]struct{ text, want string }{
-		"no seeds":                {change("seeds: 7\n", ""), "seeds is missing"},
-		"no number":               {change("seeds: 7", "seeds: many"), "want 1 to"},
-		"too many seeds":          {change("seeds: 7", "seeds: 1000000"), "want 1 to"},
-		"no seed":                 {change("seeds: 7", "seeds: 0"), "want 1 to"},
 		"unknown key":             {change("bug:", "bugs:"), `unknown key "bugs"`},
-		"twice":                   {change("seeds: 7", "seeds: 7\nseeds: 8"), "seeds is given twice"},
+		"twice":                   {change("bug:", "bug: x\nbug:"), "bug is given twice"},
 		"no value":                {change("durability", ""), "has no value"},
 		"not production code":     {change("system/a", "sim/a"), "production code"},
 		"outside":                 {change("system/a", "system/../sim"), "production code"},
 		"a test":                  {change("b.go", "b_test.go"), "production code"},
 		"no edits":                {validMutant[:strings.Index(validMutant, "---")], `"--- find"`},
 		"in with an invalid file": {change("--- find\ntwo", "--- in sim/c.go\n--- find\ntwo"), "production code"},
-		"bounds alone":            {strings.ReplaceAll(validMutant, "--- find", "--- bound"), "no bug"},
 		"in after find":           {change("two\n", "--- in system/c.go\n"), "out of place"},
 		"no end":                  {strings.TrimSuffix(validMutant, "--- end\n"), "--- end"},
 		"text after end":          {validMutant + "more\n", "--- end"},
 		"no replacement":          {change("--- replace\n\tuno\n", ""), "out of place"},
 		"changes nothing":         {change("uno", "one"), "changes nothing"},
 		"finds nothing":           {change("\tone\n", ""), "finds nothing"},
-		"several errors":          {"bug: x\n", "file is missing\nsim/mutants/name.mutant: contract is missing"},
+		"several errors":          {"bug: x\n", "file is missing\nname.mutant: contract is missing"},
 	} {
 		if _, err := parse("name", c.text); err == nil || !strings.Contains(err.Error(), c.want) ||
-			!strings.Contains(err.Error(), "sim/mutants/name.mutant") {
+			!strings.Contains(err.Error(), "name.mutant") {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
 	}
@@ -102,7 +81,7 @@ func TestApply(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	m.edits = append(m.edits, edit{"system/c.go", "five\n", "", false})
+	m.edits = append(m.edits, edit{"system/c.go", "five\n", ""})
 	read := func(source string) func(string) (string, error) {
 		return func(file string) (string, error) {
 			if file == "system/c.go" {
@@ -123,7 +102,7 @@ func TestApply(t *testing.T) {
 		"\tone\n\tone\ntwo\n": "edit 1: the code occurs 2 times",
 	} {
 		if _, err := m.apply(read(source)); err == nil || !strings.Contains(err.Error(), want) ||
-			!strings.Contains(err.Error(), "sim/mutants/name.mutant") {
+			!strings.Contains(err.Error(), "name.mutant") {
 			t.Errorf("%q: %v, want %q", source, err, want)
 		}
 	}
@@ -156,7 +135,7 @@ func TestLoad(t *testing.T) {
 	}
 
 	write("c.mutant", "bug: x\n")
-	write("d.mutant", "seeds: x\n")
+	write("d.mutant", "contract: x\n")
 	if _, err := load(dir); err == nil || !strings.Contains(err.Error(), "c.mutant") ||
 		!strings.Contains(err.Error(), "d.mutant") {
 		t.Errorf("two bad files: %v", err)
@@ -167,7 +146,7 @@ func TestLoad(t *testing.T) {
 // code.
 func TestOurMutants(t *testing.T) {
 	root := filepath.Join("..", "..")
-	for _, dir := range []string{"sim/mutants", realMutants} {
+	for _, dir := range []string{simMutants, realMutants} {
 		all, err := load(filepath.Join(root, filepath.FromSlash(dir)))
 		if err != nil {
 			t.Fatal(err)
@@ -177,7 +156,7 @@ func TestOurMutants(t *testing.T) {
 			if _, err := m.apply(inCheckout(root)); err != nil {
 				t.Errorf("%s: %v", m.Name, err)
 			}
-			if m.Seeds == 0 {
+			if m.ShownBy != (testRef{}) {
 				if err := m.ShownBy.check(root); err != nil {
 					t.Errorf("%s: %v", m.Name, err)
 				}

@@ -17,18 +17,39 @@ import (
 // masters. Each seed takes runFor plus the checking time, so there are few mutants and seeds.
 const (
 	realMutants = "linearizability/mutants"
+	realSeeds   = 4
 	runFor      = 20 * time.Second
 	// codeViolation is the exit code of forebay-lab check run for a violation.
 	codeViolation = 2
 )
 
-// buildReal builds forebay and forebay-lab with the mutant into dir. Both are needed because the
-// bug can be in a master or in a client.
-func buildReal(ctx context.Context, root string, m *mutant, dir string) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
+// realMasters is the checker for -real.
+type realMasters struct {
+	root, dir string // root of the checkout, and a directory for binaries
+	seeds     int
+}
+
+func (r realMasters) checkUnchanged(ctx context.Context, _ []*mutant) error {
+	v, err := r.check(ctx, nil, 0)
+	if err == nil && v.failed {
+		err = fmt.Errorf("the unchanged tree fails seed %d, so fix that first: %s", v.seed, v.message)
 	}
-	return buildCommands(ctx, root, m, dir+string(filepath.Separator), "./cmd/forebay", "./cmd/forebay-lab")
+	return err
+}
+
+// check builds forebay and forebay-lab, because the bug can be in a master or in a client.
+func (r realMasters) check(ctx context.Context, m *mutant, _ int) (verdict, error) {
+	dir, err := os.MkdirTemp(r.dir, "")
+	if err != nil {
+		return verdict{}, err
+	}
+	defer removeBinary(dir)
+
+	err = buildCommands(ctx, r.root, m, dir+string(filepath.Separator), "./cmd/forebay", "./cmd/forebay-lab")
+	if err != nil {
+		return verdict{}, err
+	}
+	return checkReal(ctx, dir, r.seeds)
 }
 
 var violationPattern = regexp.MustCompile(`(?m)^verdict: violation.*\n  (.*)`)
@@ -36,7 +57,7 @@ var violationPattern = regexp.MustCompile(`(?m)^verdict: violation.*\n  (.*)`)
 // checkReal runs 'forebay-lab check run' with one seed after another until it finds a
 // linearizability violation. Other failures, such as a cluster that does not recover, do not count
 // as detecting the bug. The last such failure is returned if no seed finds a violation.
-func checkReal(ctx context.Context, dir string, seeds int, _ time.Duration, _ *skippedSeeds) (verdict, error) {
+func checkReal(ctx context.Context, dir string, seeds int) (verdict, error) {
 	var failed error
 	for seed := 1; seed <= seeds; seed++ {
 		args := []string{"check", "run", "--forebay", filepath.Join(dir, "forebay"), "--duration", runFor.String(),

@@ -36,7 +36,7 @@ func TestCheckReal(t *testing.T) {
 			0o755); err != nil {
 			t.Fatal(err)
 		}
-		got, err := checkReal(t.Context(), dir, 3, 0, nil)
+		got, err := checkReal(t.Context(), dir, 3)
 		if got != c.want || (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}

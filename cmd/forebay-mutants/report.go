@@ -19,6 +19,7 @@ type campaignReport struct {
 	Commit        string    `json:"commit"`
 	Machine       string    `json:"machine"`
 	Time          time.Time `json:"time"`
+	Reached       int       `json:"reached"`
 	Killed        int       `json:"killed"` // number of bugs that a simulated or real run detected
 	KilledByTests int       `json:"killedByTests"`
 	Explained     int       `json:"explained"`
@@ -33,6 +34,7 @@ func newReport(commit string, args []string, results []result) campaignReport {
 	}
 
 	r.Commit = commit
+	r.Reached = countReached(results)
 	r.Killed = count(results, killed)
 	r.KilledByTests = count(results, killedByTest)
 	r.Explained = count(results, explained)
@@ -56,6 +58,15 @@ func count(results []result, outcome string) (n int) {
 	return n
 }
 
+func countReached(results []result) (n int) {
+	for _, r := range results {
+		if r.reached() {
+			n++
+		}
+	}
+	return n
+}
+
 func writeJSON(path string, r campaignReport) error {
 	text, err := json.MarshalIndent(r, "", "  ")
 	if err != nil {
@@ -67,38 +78,31 @@ func writeJSON(path string, r campaignReport) error {
 // printTable prints one row per mutant, the details of unexpected outcomes, and the totals.
 func printTable(out io.Writer, results []result, took time.Duration) {
 	t := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(t, "mutant\tcontract\toutcome\tseed\tmax seeds\tkilled by a test\tseconds\tmessage")
+	fmt.Fprintln(t, "mutant\tcontract\toutcome\treached by\tseed\tseconds\tmessage")
 
 	for _, r := range results {
-		outcome := r.Outcome
 		seed := "-"
-		within := "-"
-		test := "-"
 		if r.Seed > 0 {
 			seed = fmt.Sprint(r.Seed)
 		}
-		if r.Seeds > 0 {
-			within = fmt.Sprint(r.Seeds)
-		}
-		if r.Outcome == killedByTest {
-			outcome, test = killed, r.ShownBy.Test
-		}
-
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\t%s\t%.1f\t%s\n",
-			r.Name, r.Contract, outcome, seed, within, test, r.Seconds, shorten(r.Message))
+		fmt.Fprintf(t, "%s\t%s\t%s\t%d\t%s\t%.1f\t%s\n",
+			r.Name, r.Contract, r.Outcome, r.ReachedBy, seed, r.Seconds, shorten(r.Message))
 	}
 
 	_ = t.Flush()
 	for _, r := range results {
 		if !r.expected() {
 			fmt.Fprintf(out, "%s: %s: %s: %s\n", r.Outcome, r.Name, r.Bug, r.Message)
+		} else if r.Outcome == killed && r.Why != "" {
+			fmt.Fprintf(out, "%s is killed now: remove why and shown-by from its file\n", r.Name)
 		}
 	}
 
-	fmt.Fprintf(out, "%d mutants in %.0f s: %d killed, %d killed by a test, %d explained, %d survived, %d killed "+
-		"though explained, %d invalid\n", len(results),
-		took.Seconds(), count(results, killed), count(results, killedByTest), count(results, explained),
-		count(results, survived), count(results, wronglyKilled), count(results, invalid))
+	fmt.Fprintf(out, "%d mutants in %.0f s: the sweep reached %d and killed %d (%.1f%%)\n", len(results),
+		took.Seconds(), countReached(results), count(results, killed),
+		100*float64(count(results, killed))/float64(len(results)))
+	fmt.Fprintf(out, "of the others: %d killed by a test, %d explained, %d survived, %d invalid\n",
+		count(results, killedByTest), count(results, explained), count(results, survived), count(results, invalid))
 }
 
 // shorten truncates a message to its first line and to a width that fits in the table.
@@ -111,8 +115,7 @@ func shorten(message string) string {
 	return message
 }
 
-// checkResults returns an error unless every bug was detected, or is declared undetectable in its
-// mutant file and indeed went undetected.
+// checkResults returns an error unless every bug was detected, or its file says why not.
 func checkResults(results []result) error {
 	bad := len(results) - count(results, killed) - count(results, killedByTest) - count(results, explained)
 	if bad > 0 {

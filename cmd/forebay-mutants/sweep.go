@@ -1,19 +1,17 @@
 package main
 
 import (
-	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
-	"strings"
 	"time"
 )
 
@@ -21,24 +19,11 @@ import (
 type verdict struct {
 	failed    bool
 	seed      int    // the first failing seed, or 0 if no single seed failed
-	unreached bool   // no seed failed, but some expected rare state (a probe) never occurred
 	message   string // the first line of the failure
+	reachedBy int    // see result.ReachedBy
 }
 
-// skippedSeeds holds the seeds whose failures are ignored because they also fail on the unchanged
-// code. collect is true while the unchanged code runs, and makes skip record every failing seed.
-type skippedSeeds struct {
-	seeds   map[int]bool
-	collect bool
-}
-
-// skip reports whether a failing seed is ignored, after recording it if collect is set.
-func (l *skippedSeeds) skip(seed int) bool {
-	if l.collect {
-		l.seeds[seed] = true
-	}
-	return l.seeds[seed]
-}
+const sweeperPackage = "./cmd/forebay-mutants/sweeper"
 
 // overlay writes the mutated sources to dir and returns the file to pass to go build -overlay.
 func overlay(root string, m *mutant, dir string) (file string, err error) {
@@ -65,16 +50,10 @@ func overlay(root string, m *mutant, dir string) (file string, err error) {
 	return file, os.WriteFile(file, list, 0o600)
 }
 
-// build builds the sweeper with the mutant, or unchanged if m is nil. The error includes the
-// compiler's output.
-func build(ctx context.Context, root string, m *mutant, binary string) error {
-	return buildCommands(ctx, root, m, binary, "./cmd/forebay-mutants/sweeper")
-}
-
-// buildCommands is like build for the given commands. If there are several, to must be a directory
-// name that ends in a slash.
+// buildCommands builds commands with the mutant, or unchanged if m is nil. If there are several, to
+// must be a directory name that ends in a slash. The error includes the compiler's output.
 func buildCommands(ctx context.Context, root string, m *mutant, to string, commands ...string) error {
-	return goWithOverlay(ctx, root, m, []string{"build", "-ldflags=-s -w", "-o", to}, commands...)
+	return goWithOverlay(ctx, root, m, []string{"build", "-o", to}, commands...)
 }
 
 // goWithOverlay runs go build or go test on packages with the mutant applied.
@@ -104,69 +83,37 @@ func goWithOverlay(ctx context.Context, root string, m *mutant, args []string, p
 func removeBinary(binary string) { _ = os.RemoveAll(binary) }
 
 var (
-	seedFailed = regexp.MustCompile(`^sim: seed (\d+): (.*)`)
-	lastError  = regexp.MustCompile(`(?:sim: no seed reached|panic:|fatal error:).*`)
+	seedFailed = regexp.MustCompile(`(?m)^sim: seed (\d+): (.*)`)
+	crashed    = regexp.MustCompile(`(?:panic:|fatal error:|sched: stuck).*`)
 )
 
-// sweep runs the given binary of the sweeper, starting at seed 1. It stops at the first failing
-// seed that is not in skipped, or when limit expires. It returns an error only if the binary cannot
-// be started or ctx is done.
-func sweep(ctx context.Context, binary string, seeds int, limit time.Duration, skipped *skippedSeeds) (verdict, error) {
+// sweep runs the given binary of the sweeper until a seed fails or limit expires. It returns an
+// error only if the binary cannot be started or ctx is done.
+func sweep(ctx context.Context, binary string, seeds []int, limit time.Duration) (verdict, error) {
 	bounded, stop := context.WithTimeout(ctx, limit)
 	defer stop()
 
-	cmd := exec.CommandContext(bounded, binary, strconv.Itoa(seeds))
-	stderr, err := cmd.StderrPipe()
-	if err != nil {
-		return verdict{}, err
+	cmd := exec.CommandContext(bounded, binary)
+	for _, seed := range seeds {
+		cmd.Args = append(cmd.Args, strconv.Itoa(seed))
 	}
 
-	if err := cmd.Start(); err != nil {
-		return verdict{}, err
-	}
-
-	v := scanSweepOutput(stderr, skipped)
-	timeoutErr := bounded.Err()
-	stop() // kills the sweep if it is still running
-	err = cmd.Wait()
-
+	text, err := cmd.CombinedOutput()
+	exit, exited := errors.AsType[*exec.ExitError](err)
 	switch {
 	case ctx.Err() != nil:
-		return v, ctx.Err()
-	case v.failed && !v.unreached:
-		return v, nil
-	case timeoutErr != nil:
-		return verdict{
-			failed: true, message: fmt.Sprintf("hangs: not finished after %v", limit.Round(time.Second)),
-		}, nil
+		return verdict{}, ctx.Err()
+	case bounded.Err() != nil:
+		return verdict{failed: true, message: "hangs: not finished after " + limit.Round(time.Second).String()}, nil
+	case !exited:
+		return verdict{}, err
+	case exit.ExitCode() < 0:
+		return verdict{}, fmt.Errorf("the sweep was stopped from outside: %w", err)
 	}
 
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && !v.failed && exit.ExitCode() > 0 && len(skipped.seeds) == 0 {
-		return verdict{failed: true, message: fmt.Sprintf("exited with code %d", exit.ExitCode())}, nil
+	if m := seedFailed.FindSubmatch(text); m != nil {
+		seed, _ := strconv.Atoi(string(m[1])) // the pattern matches only digits
+		return verdict{failed: true, seed: seed, message: string(m[2])}, nil
 	}
-	return v, nil
-}
-
-// scanSweepOutput reads a sweep's standard error until a seed fails or the output ends. If the
-// process crashed, the verdict holds its panic message.
-func scanSweepOutput(stderr io.Reader, skipped *skippedSeeds) (v verdict) {
-	lines := bufio.NewScanner(stderr)
-	lines.Buffer(nil, 1<<20)
-
-	for lines.Scan() {
-		line := lines.Text()
-		if m := seedFailed.FindStringSubmatch(line); m != nil {
-			seed, _ := strconv.Atoi(m[1]) // the pattern matches only digits
-			if skipped.skip(seed) {
-				continue
-			}
-			return verdict{failed: true, seed: seed, message: m[2]}
-		}
-
-		if message := lastError.FindString(line); message != "" && !v.failed {
-			v = verdict{failed: true, unreached: strings.HasPrefix(message, "sim: no seed"), message: message}
-		}
-	}
-	return v
+	return verdict{failed: true, message: cmp.Or(string(crashed.Find(text)), err.Error())}, nil
 }

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestSweep checks, with fake binaries, that a sweep is stopped at its first failing seed, that a
-// hang is detected, and that a silent nonzero exit counts as a failure.
+// TestSweep checks, with fake binaries, that a sweep reports its failing seed, and that a hang,
+// a crash and a silent nonzero exit count as failures.
 func TestSweep(t *testing.T) {
 	script := func(text string) string {
 		path := filepath.Join(t.TempDir(), "sh")
@@ -27,27 +27,24 @@ func TestSweep(t *testing.T) {
 		want  verdict
 	}{
 		"fails": {
-			"echo sim: seed 2: lost >&2; exec sleep 600", time.Minute, verdict{failed: true, seed: 2, message: "lost"},
+			"echo sim: seed 2: lost >&2; exit 1", time.Minute, verdict{failed: true, seed: 2, message: "lost"},
 		},
 		"hangs": {
 			"exec sleep 600", 200 * time.Millisecond, verdict{failed: true, message: "hangs: not finished after 0s"},
 		},
-		"dies": {"exit 3", time.Minute, verdict{failed: true, message: "exited with code 3"}},
+		"dies": {"exit 3", time.Minute, verdict{failed: true, message: "exit status 3"}},
 		"passes": {
-			`[ "$*" = "9" ]`,
+			`[ "$*" = "2 9" ]`,
 			time.Minute, verdict{},
 		},
-		"sometimes": {
-			"echo 'sim: no seed reached [x]' >&2; exit 1", time.Minute,
-			verdict{failed: true, unreached: true, message: "sim: no seed reached [x]"},
-		},
+		"panics": {"echo panic: what >&2; exit 2", time.Minute, verdict{failed: true, message: "panic: what"}},
 	} {
-		if got, err := sweep(t.Context(), script(c.text), 9, c.limit, &skippedSeeds{}); err != nil || got != c.want {
+		if got, err := sweep(t.Context(), script(c.text), []int{2, 9}, c.limit); err != nil || got != c.want {
 			t.Errorf("%s: %+v, %v; want %+v", name, got, err, c.want)
 		}
 	}
 
-	if _, err := sweep(t.Context(), filepath.Join(t.TempDir(), "none"), 9, time.Minute, &skippedSeeds{}); err == nil {
+	if _, err := sweep(t.Context(), filepath.Join(t.TempDir(), "none"), nil, time.Minute); err == nil {
 		t.Error("sweeping a missing binary succeeded")
 	}
 }

@@ -1,11 +1,10 @@
-// Command sweeper is 'forebay-lab sim sweep' with its defaults, on one core. Its argument is the
-// number of seeds. forebay-mutants builds it once for each mutant, which is cheaper than building
+// Command sweeper runs the seeds of 'forebay-lab sim sweep' that its arguments name, on one core,
+// until one fails. forebay-mutants builds it once for each mutant, which is cheaper than building
 // forebay-lab with all of its drivers, gateways and benchmarks.
 package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"runtime"
@@ -22,31 +21,22 @@ func main() {
 	debug.SetGCPercent(400)
 
 	if err := sweep(os.Args[1:]); err != nil {
-		fmt.Fprintln(os.Stderr, "sweeper:", err)
+		fmt.Fprintln(os.Stderr, "sim:", err)
 		os.Exit(1)
 	}
 }
 
 func sweep(args []string) error {
-	if len(args) != 1 {
-		return errors.New("want one argument, the number of seeds")
-	}
-
-	seeds, err := strconv.Atoi(args[0])
-	if err != nil {
-		return err
-	}
-
-	kinds, err := spec.ParseFaults("all")
-	if err != nil {
-		return err
-	}
-
-	options := scenario.SweepOptions{First: 1, Count: seeds, Jobs: 1, Kinds: kinds}
-	_, err = scenario.RunSweep(context.Background(), options, func(o scenario.Outcome) {
-		if o.Failure != (scenario.Failure{}) {
-			fmt.Fprintf(os.Stderr, "sim: seed %d: %s\n", o.Seed, o.Failure.Message)
+	for _, arg := range args {
+		seed, err := strconv.ParseUint(arg, 10, 64)
+		if err != nil {
+			return err
 		}
-	})
-	return err
+
+		f := scenario.FailureOf(scenario.Run(context.Background(), spec.Swarm(seed, nil), scenario.Options{Seed: seed}))
+		if f != (scenario.Failure{}) {
+			return fmt.Errorf("seed %d: %s", seed, f.Message)
+		}
+	}
+	return nil
 }
