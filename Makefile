@@ -122,9 +122,8 @@ CRASHES ?= 200
 test-crash: build ## Kill random masters and workers under load, CRASHES times.
 	$(LAB) crash --forebay $(BIN)/forebay --kills $(CRASHES)
 
-SEEDS ?= 120
-sim: build ## Simulate SEEDS small clusters with faults, and one of 3,000 workers. Failures go to sim-failures.
-	$(LAB) sim sweep --seeds $(SEEDS) --faults all --allow-unreached
+sim: build ## Simulate 400 small clusters with faults, or SEEDS, and one of 3,000 workers. Failures go to sim-failures.
+	$(LAB) sim sweep $(if $(SEEDS),--seeds $(SEEDS)) --faults all --allow-unreached
 	$(LAB) sim run --scenario training-epoch --workers 3000 --clients 30000 --duration 15s --rate 0.1 --seed 7
 
 test-namespace: build ## Import a million generated files into a real master, and verify them.
@@ -219,8 +218,8 @@ test-programs: ## Run git, SQLite, LMDB, fio and others on FUSE mounts. Needs ro
 test-pjdfstest: build ## Run pjdfstest on a FUSE mount. Needs cargo and root. Select with PJDFSTEST="rename link".
 	.ci/pjdfstest $(PJDFSTEST)
 
-WITH_MINIO = $(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-server &&) \
-  FOREBAY_MINIO=$(or $(FOREBAY_MINIO),$(BIN)/stores/minio/bin/minio)
+MINIO_ENV = FOREBAY_MINIO=$(or $(FOREBAY_MINIO),$(BIN)/stores/minio/bin/minio)
+WITH_MINIO = $(if $(FOREBAY_MINIO),,$(INSTALL)/conda $(BIN)/stores/minio minio-server &&) $(MINIO_ENV)
 
 test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server binary in FOREBAY_MINIO.
 	$(WITH_MINIO) $(SUITE) -run MinIO ./system/ufs/s3 ./system/gateway ./cmd/forebay/cli
@@ -303,7 +302,7 @@ suites: ## List the targets that the GitHub workflow runs.
 lincheck-long: build ## Run lincheck with five masters for 15 minutes.
 	$(LAB) check run --masters 5 --groups 8 --duration 15m --min-operations 1000000 --timeout 5m $(LINCHECK)
 
-mutants: ## Check that the simulator detects each bug in sim/mutants. Select with MUTANTS="-only NAME".
+mutants: ## Measure how many bugs in sim/mutants the seeds of make sim detect. Select with MUTANTS="-only NAME".
 	@mkdir -p $(BIN)
 	$(GO) run ./cmd/forebay-mutants -json $(BIN)/mutants.json $(MUTANTS)
 
@@ -311,8 +310,8 @@ lincheck-mutants: ## Check that lincheck detects each bug in linearizability/mut
 	@mkdir -p $(BIN)
 	$(GO) run ./cmd/forebay-mutants -real -json $(BIN)/lincheck-mutants.json $(MUTANTS)
 
-sim-cover: $(BIN)/simcover ## Check that simulations cover 70% of the master, worker, job and client code.
-	$(BIN)/simcover $(SIMCOVER)
+sim-cover: $(BIN)/simcover ## Check that make sim covers 70% of the master, worker, job, client and FUSE code.
+	$(BIN)/simcover -profile $(BIN)/sim.cover $(SIMCOVER)
 
 DURATION ?= 20m
 soak: build ## Kill processes under a load through all interfaces for DURATION. Check for lost data and leaks.
@@ -343,15 +342,16 @@ LOOPBACK_ONLY = isolated() { \
   then unshare -n sh -c 'ip link set lo up && exec "$$@"' sh "$$@"; else "$$@"; fi; }; isolated
 
 results: build ## Remake the main suite in results/, or ONLY=NAME. Takes over an hour, and needs root; see QUICK=1 and TRACES=DIR.
-	$(call for,main long alluxio mounts namespace broadcast,$(MAKE) peers)
+	$(call for,main long alluxio anomalies mounts namespace broadcast,$(MAKE) peers)
+	-$(call for,main anomalies faults,$(WITH_MINIO) true)
 	-$(call for,long applications,$(INSTALL)/sdk $(BIN)/sdk spark)
 	-$(call for,long mutants,rm -f $(BIN)/mutants.json && $(MAKE) mutants)
-	$(LOOPBACK_ONLY) env FOREBAY_ALLUXIO=$(BIN)/alluxio FOREBAY_SDKS=$(BIN)/sdk \
+	$(LOOPBACK_ONLY) env $(MINIO_ENV) FOREBAY_ALLUXIO=$(BIN)/alluxio FOREBAY_SDKS=$(BIN)/sdk \
 	  FOREBAY_TRACES="$(TRACES)" $(call for,long applications,$$($(INSTALL)/ml $(BIN)/ml)) \
 	  $(LAB) bench run --out $(RESULTS) $(if $(QUICK),--quick) $(SELECTED)
 
 peers: ## Install rclone, s3fs and Alluxio. A peer that cannot be installed is shown as missing.
-	-$(INSTALL)/debian s3fs fuse3 iproute2
+	-$(INSTALL)/debian s3fs fuse3 libfuse2 iproute2
 	-$(INSTALL)/clients $(BIN)/clients rclone && ln -sf clients/rclone/bin/rclone $(BIN)/rclone
 	-$(INSTALL)/alluxio $(BIN)/alluxio
 

@@ -59,9 +59,8 @@ func newContentsRun(cfg Config, targets int, out io.Writer) *contentsRun {
 
 func (r *contentsRun) now() int64 { return int64(time.Since(r.start)) }
 
-// run runs the clients in dir. The first third of the run has no faults, because races between
-// writers are most frequent while all of them are up. If the targets are slow, the run continues
-// without faults until every workload has had its turn.
+// run runs the clients in dir. If the targets are slow, the run continues without faults until
+// every workload has had its turn.
 func (r *contentsRun) run(ctx context.Context, targets []*target.Target, dir string) error {
 	cfg := r.cfg
 	loadCtx, stop := context.WithCancel(ctx)
@@ -74,25 +73,11 @@ func (r *contentsRun) run(ctx context.Context, targets []*target.Target, dir str
 		loadErr <- load.RunFiles(loadCtx, load.FilesConfig{
 			Host: host.NewReal(), Seed: cfg.Seed, Targets: targets, Dir: dir, Groups: cfg.Groups, Clients: cfg.Clients,
 			Workloads: cfg.Workloads, Delete: cfg.Delete, Record: r.record, Now: r.now, ThinkTime: cfg.ThinkTime,
-			Covered: covered,
+			LenientIfMatch: cfg.LenientIfMatch, Covered: covered,
 		})
 	}()
 
-	faultCtx, end := context.WithTimeout(loadCtx, cfg.Duration-settleTime)
-	defer end()
-
-	wait(faultCtx, cfg.Duration/3)
-	errs := make([]error, len(r.injectors))
-	var injecting sync.WaitGroup
-	for i, inject := range r.injectors {
-		injecting.Go(func() {
-			errs[i] = inject(faultCtx)
-			end()
-		})
-	}
-
-	<-faultCtx.Done()
-	injecting.Wait()
+	errs := []error{r.injectFaults(loadCtx)}
 	wait(loadCtx, settleTime)
 
 	select {
@@ -105,6 +90,28 @@ func (r *contentsRun) run(ctx context.Context, targets []*target.Target, dir str
 
 	stop()
 	return errors.Join(errors.Join(errs...), <-loadErr, ctx.Err())
+}
+
+// injectFaults runs the injectors until settleTime before the end of the run, or until one fails.
+// The first third of the run has no faults, because races between writers are most frequent while
+// all of them are up.
+func (r *contentsRun) injectFaults(ctx context.Context) error {
+	ctx, end := context.WithTimeout(ctx, r.cfg.Duration-settleTime)
+	defer end()
+
+	wait(ctx, r.cfg.Duration/3)
+	errs := make([]error, len(r.injectors))
+	var injecting sync.WaitGroup
+	for i, inject := range r.injectors {
+		injecting.Go(func() {
+			errs[i] = inject(ctx)
+			end()
+		})
+	}
+
+	<-ctx.Done()
+	injecting.Wait()
+	return errors.Join(errs...)
 }
 
 // wait returns after d, or when ctx is done.

@@ -7,29 +7,20 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
-	"github.com/forebay/forebay/linearizability/nemesis"
 	"github.com/forebay/forebay/linearizability/target"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
-	"github.com/forebay/forebay/system/node/testcluster"
 )
 
 // RunLeases is like RunTargets for cfg.Clients Go clients that cache metadata under leases. Their
-// new cluster has its store to itself, and suffers the faults of RunStore, but has no gateway.
+// new cluster has its store to itself, and suffers the faults of masters and workers.
 // RunLeases returns the number of lookups that the clients answered from their caches.
 func RunLeases(ctx context.Context, cfg Config, out io.Writer) (hits int64, err error) {
 	dir, err := os.MkdirTemp("", "forebay-check-")
 	if err != nil {
 		return 0, err
-	}
-
-	if len(cfg.Faults) == 0 {
-		cfg.Faults = slices.DeleteFunc(slices.Clone(StoreFaults), func(f string) bool {
-			return f == nemesis.KillGateway
-		})
 	}
 
 	r := newContentsRun(cfg, cfg.Clients, out)
@@ -48,7 +39,7 @@ func (r *contentsRun) runLeases(ctx context.Context, dir string) (hits int64, er
 	if err != nil {
 		return 0, err
 	}
-	if err := r.addNemesis(c, r.cfg.Seed); err != nil {
+	if err := r.addNemesis(c, r.cfg.Seed, serverFaults); err != nil {
 		return 0, err
 	}
 
@@ -70,10 +61,10 @@ func (c *storeCluster) startCaching(ctx context.Context, cfg Config, dir string)
 		return nil, err
 	}
 
-	c.cluster, err = testcluster.Start(testcluster.Config{
-		Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 2, Capacity: "256MiB", RootURI: store,
-	})
-	if err != nil {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+
+	if err := c.startServers(ctx, cfg, dir, store); err != nil {
 		return nil, err
 	}
 
@@ -86,8 +77,5 @@ func (c *storeCluster) startCaching(ctx context.Context, cfg Config, dir string)
 		all = append(all, conn)
 		c.add(fmt.Sprint("go", i+1), &target.Cluster{Client: conn, Dir: "/"})
 	}
-
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	return all, c.cluster.Ready(ctx)
+	return all, nil
 }

@@ -4,6 +4,7 @@ package linearizability
 
 import (
 	"context"
+	"errors"
 	"strings"
 	"testing"
 
@@ -27,6 +28,15 @@ func TestRun(t *testing.T) {
 		}, false},
 		"lost write": {func(ctx context.Context, p *target.Path, name string, data []byte) error {
 			_ = p.Put(ctx, name, data, true) // Only the first write succeeds.
+			return nil
+		}, false},
+		"lost write after a failed one": {func(ctx context.Context, p *target.Path, name string, data []byte) error {
+			if p.Put(ctx, name, data, true) == nil {
+				return nil
+			}
+			if p.Mkdir(ctx, name+".failed") == nil {
+				return errors.New("the second write fails")
+			}
 			return nil
 		}, false},
 	} {

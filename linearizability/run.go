@@ -45,23 +45,24 @@ import (
 // Config configures a run.
 type Config struct {
 	Binary string // path of the forebay binary
-	// MasterBinary is the binary that runs the masters on disks that simulate power loss, normally
-	// forebay-lab. If it is empty, Binary is used and no writes are lost.
-	MasterBinary string
-	Masters      int
-	Groups       int // number of client groups
-	Clients      int // clients per group
-	Duration     time.Duration
-	ThinkTime    time.Duration // delay between two operations of one client
-	Seed         uint64
-	NoFaults     bool     // disables fault injection
-	Faults       []string // fault kinds to inject; empty means all
+	// LabBinary is the path of forebay-lab. RunMountReads needs it for its readers. Run uses it
+	// for masters on disks that simulate power loss; without it, Run loses no writes.
+	LabBinary string
+	Masters   int
+	Groups    int // number of client groups
+	Clients   int // clients per group
+	Duration  time.Duration
+	ThinkTime time.Duration // delay between two operations of one client
+	Seed      uint64
+	NoFaults  bool     // disables fault injection
+	Faults    []string // fault kinds to inject; empty means all
 
 	// The remaining fields apply only to the runs on file contents.
-	Workloads    []string // see load.Workloads; empty means all
-	Delete       string   // how the under store deletes; see history.Op.Delete
-	FaultCommand string   // a shell command that injects one fault and heals it; see nemesis.Command
-	LogDir       string   // if not empty, where RunStore leaves the logs of its clusters
+	Workloads      []string // see load.Workloads; empty means all
+	Delete         string   // how the under store deletes; see history.Op.Delete
+	LenientIfMatch bool     // the under store lets If-Match pass for an absent object
+	FaultCommand   string   // a shell command that injects one fault and heals it; see nemesis.Command
+	LogDir         string   // if not empty, where the logs of the clusters are left
 }
 
 // settleTime is how long clients keep running after the last fault, so that they observe its
@@ -114,11 +115,11 @@ func run(
 	ctx context.Context, cfg Config, dir string, schedule *nemesis.Schedule, record *history.Writer, now func() int64,
 ) error {
 	var running atomic.Pointer[testcluster.Cluster]
-	network := nemesis.NewNetwork(nemesis.IdentifyMaster(running.Load))
+	network := nemesis.NewNetwork(nemesis.Identify(running.Load))
 	defer func() { _ = network.Close() }() // runs after the masters have exited
 
 	c, err := testcluster.Start(testcluster.Config{
-		Binary: cfg.Binary, MasterBinary: cfg.MasterBinary, Dir: dir, Masters: cfg.Masters, JournalProxy: network.Front,
+		Binary: cfg.Binary, MasterBinary: cfg.LabBinary, Dir: dir, Masters: cfg.Masters, JournalProxy: network.Front,
 		TLS: true, Env: []string{"FOREBAY_MASTER_JOURNAL_ELECTION_TIMEOUT=" + nemesis.ElectionTimeout.String()},
 	})
 	if err != nil {

@@ -51,7 +51,7 @@ func TestSimulated(t *testing.T) {
 	}
 
 	for _, fault := range simulatedFaults {
-		if r.Faults[fault] == 0 {
+		if r.Faults[fault].Injected == 0 {
 			t.Errorf("no %s among %v", fault, r.Faults)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
-	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -23,18 +23,6 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/node/testcluster"
 )
-
-// StoreFaults lists the fault kinds that RunStore supports.
-var StoreFaults = []string{
-	nemesis.Kill, nemesis.Pause, nemesis.Transfer, nemesis.Outage, nemesis.KillWorker, nemesis.PauseWorker,
-	nemesis.KillGateway,
-}
-
-// StoreSchedule returns the fault schedule of RunStore's first cluster. It fails if cfg names an
-// unsupported fault kind.
-func StoreSchedule(cfg Config) (*nemesis.Schedule, error) {
-	return limitedSchedule(cfg.Seed, cfg, StoreFaults)
-}
 
 const (
 	sharedName        = "shared" // the under-store mount in each cluster, and so the gateway's bucket
@@ -54,19 +42,14 @@ func RunStore(ctx context.Context, cfg Config, store *target.Target, out io.Writ
 
 	r := newContentsRun(cfg, 1+2*targetsPerCluster, out)
 	err = withScratch(ctx, []*target.Target{store}, func(dir string) error {
-		mount, err := mountOf(ctx, store)
-		if err != nil {
-			return err
-		}
-
 		targets := []*target.Target{store}
 		clusters := []*storeCluster{{name: "a"}, {name: "b"}}
 		for i, c := range clusters {
 			defer c.close()
-			if err := c.start(ctx, cfg, filepath.Join(logs, c.name), mount); err != nil {
+			if err := c.start(ctx, cfg, filepath.Join(logs, c.name), store); err != nil {
 				return fmt.Errorf("start cluster %s: %w", c.name, err)
 			}
-			if err := r.addNemesis(c, cfg.Seed+uint64(i)); err != nil {
+			if err := r.addNemesis(c, cfg.Seed+uint64(i), StoreFaults(store)); err != nil {
 				return err
 			}
 			targets = append(targets, c.targets...)
@@ -110,6 +93,35 @@ func copyLogs(from, to string) error {
 	return nil
 }
 
+// storeCluster is a cluster with two workers, whose traffic passes through the proxies of network.
+type storeCluster struct {
+	name    string
+	cluster *testcluster.Cluster
+	network *nemesis.Network
+	targets []*target.Target
+}
+
+// startServers starts the masters and workers in dir, and waits until they serve. The caller must
+// call close even if it fails.
+func (c *storeCluster) startServers(ctx context.Context, cfg Config, dir, rootURI string) (err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+
+	var running atomic.Pointer[testcluster.Cluster]
+	c.network = nemesis.NewNetwork(nemesis.Identify(running.Load))
+	c.cluster, err = testcluster.Start(testcluster.Config{
+		Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 2, Capacity: "256MiB", RootURI: rootURI,
+		JournalProxy: c.network.Front, RPCProxy: c.network.Front,
+	})
+	if err != nil {
+		return err
+	}
+
+	running.Store(c.cluster)
+	return c.cluster.Ready(ctx)
+}
+
 // mountOf returns the under-store mount through which a cluster sees the same files as store.
 func mountOf(ctx context.Context, store *target.Target) (m admin.Mount, err error) {
 	m.Path = "/" + sharedName
@@ -124,62 +136,30 @@ func mountOf(ctx context.Context, store *target.Target) (m admin.Mount, err erro
 	return m, err
 }
 
-func (r *contentsRun) addNemesis(c *storeCluster, seed uint64) error {
-	if r.cfg.NoFaults {
-		return nil
+// proxiedMount is like mountOf, but leads through a proxy of c.network if the store allows that.
+func (c *storeCluster) proxiedMount(ctx context.Context, store *target.Target) (admin.Mount, error) {
+	m, err := mountOf(ctx, store)
+	address := httpAddress(store)
+	if err != nil || address == "" {
+		return m, err
 	}
 
-	schedule, err := limitedSchedule(seed, r.cfg, StoreFaults)
-	if err != nil {
-		return err
-	}
-
-	n := &nemesis.Nemesis{
-		Cluster: c.cluster, Prefix: c.name + "/", Network: nemesis.NewNetwork(nil), Schedule: schedule,
-		Record: r.record, Now: r.now,
-	}
-	r.injectors = append(r.injectors, n.Run)
-	return nil
+	proxy, err := c.network.Front(nemesis.Store, address)
+	m.Options["endpoint"] = "http://" + proxy
+	return m, err
 }
 
-// limitedSchedule returns a schedule of the faults in cfg, which must be among supported. The
-// default is all of those.
-func limitedSchedule(seed uint64, cfg Config, supported []string) (*nemesis.Schedule, error) {
-	if len(cfg.Faults) == 0 {
-		cfg.Faults = supported
-	}
-	for _, name := range cfg.Faults {
-		if !slices.Contains(supported, name) {
-			return nil, fmt.Errorf("unsupported fault %q: want any of %s", name, strings.Join(supported, ","))
-		}
-	}
-	return nemesis.NewSchedule(seed, cfg.Masters, cfg.Faults...)
-}
-
-// storeCluster is one of the clusters of RunStore.
-type storeCluster struct {
-	name    string
-	cluster *testcluster.Cluster
-	targets []*target.Target
-}
-
-// start starts the cluster in dir. The caller must call close even if it fails.
-func (c *storeCluster) start(ctx context.Context, cfg Config, dir string, mount admin.Mount) error {
+// start starts a cluster of RunStore in dir. The caller must call close even if it fails.
+func (c *storeCluster) start(ctx context.Context, cfg Config, dir string, store *target.Target) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 
-	err := os.Mkdir(dir, 0o700)
-	if err != nil {
+	if err := c.startServers(ctx, cfg, dir, ""); err != nil {
 		return err
 	}
 
-	c.cluster, err = testcluster.Start(testcluster.Config{
-		Binary: cfg.Binary, Dir: dir, Masters: cfg.Masters, Workers: 2, Capacity: "256MiB",
-	})
+	mount, err := c.proxiedMount(ctx, store)
 	if err != nil {
-		return err
-	}
-	if err := c.cluster.Ready(ctx); err != nil {
 		return err
 	}
 
@@ -246,6 +226,9 @@ func (c *storeCluster) startGateway(ctx context.Context) (target.BucketConfig, e
 func (c *storeCluster) close() {
 	for _, t := range c.targets {
 		_ = t.Close() // No operation is in flight.
+	}
+	if c.network != nil {
+		defer c.network.Close() // The mounts need it until they have stopped.
 	}
 	if c.cluster == nil {
 		return

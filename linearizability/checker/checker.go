@@ -48,18 +48,18 @@ type Config struct {
 
 // Report holds the verdict and statistics about the history.
 type Report struct {
-	Verdict    string         `json:"verdict"`
-	Simulated  bool           `json:"simulated,omitempty"`
-	Seed       uint64         `json:"seed"`
-	Masters    int            `json:"masters"`
-	Clients    int            `json:"clients"`
-	Seconds    float64        `json:"seconds"` // from the first call to the last return
-	Operations Count          `json:"operations"`
-	Trees      Count          `json:"trees"` // operations on trees
-	Keys       Count          `json:"keys"`
-	Files      Count          `json:"files,omitzero"`
-	CLI        Count          `json:"cli"` // operations issued through the CLI
-	Faults     map[string]int `json:"faults"`
+	Verdict    string                `json:"verdict"`
+	Simulated  bool                  `json:"simulated,omitempty"`
+	Seed       uint64                `json:"seed"`
+	Masters    int                   `json:"masters"`
+	Clients    int                   `json:"clients"`
+	Seconds    float64               `json:"seconds"` // from the first call to the last return
+	Operations Count                 `json:"operations"`
+	Trees      Count                 `json:"trees"` // operations on trees
+	Keys       Count                 `json:"keys"`
+	Files      Count                 `json:"files,omitzero"`
+	CLI        Count                 `json:"cli"`    // operations issued through the CLI
+	Faults     map[string]FaultCount `json:"faults"` // by kind
 	// Witnessed counts the subjects that were verified by replaying the journal's order, without
 	// Porcupine.
 	Witnessed int `json:"witnessed"`
@@ -197,10 +197,7 @@ func decide(subject string, ops []*history.Op, until int64, timeout time.Duratio
 
 // summary returns a report with the history's statistics filled in.
 func summary(h *history.History) *Report {
-	r := &Report{Simulated: h.Simulated, Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: map[string]int{}}
-	for _, f := range h.Faults {
-		r.Faults[f.Fault]++
-	}
+	r := &Report{Simulated: h.Simulated, Seed: h.Seed, Masters: h.Masters, Clients: h.Clients, Faults: faultCounts(h)}
 
 	subjects, byCLI := map[string]bool{}, map[string]bool{}
 	for _, o := range h.Ops {

@@ -55,7 +55,7 @@ func TestLinearizable(t *testing.T) {
 
 	r := Check(h, Config{})
 	if r.Verdict != Linearizable || r.Operations != (Count{2, 1504, 1502, 1, 1}) ||
-		r.Trees != (Count{1, 4, 2, 1, 1}) || r.Keys.All != 1500 || r.Faults["pause"] != 1 {
+		r.Trees != (Count{1, 4, 2, 1, 1}) || r.Keys.All != 1500 || r.Faults["pause"].Injected != 1 {
 		t.Errorf("%+v", r)
 	}
 

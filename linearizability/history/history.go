@@ -92,6 +92,8 @@ const (
 	OnlyNew   = "new"
 	OnlyOld   = "old"
 	OnlyEmpty = "empty"
+	// OnlySameOrAbsent marks a Swap that may also succeed if the file is absent, as on MinIO.
+	OnlySameOrAbsent = "same-or-absent"
 )
 
 var (
@@ -182,8 +184,10 @@ type Fault struct {
 	Node     string `json:"node"`
 	Begin    int64  `json:"begin"`
 	End      int64  `json:"end"`
-	Affected int64  `json:"affected,omitempty"` // number of disk or clock calls affected, or of network chunks lost
+	Affected int64  `json:"affected,omitempty"` // disk or clock calls affected, or network chunks held or lost
 	Error    string `json:"error,omitempty"`    // why injection failed, such as a transfer without a leader
+	// Targets names the targets that lead through the faulty cluster. It is empty if all may do so.
+	Targets []string `json:"targets,omitempty"`
 }
 
 // String formats the fault on one line.

@@ -30,10 +30,13 @@ type FilesConfig struct {
 	Clients   int
 	Workloads []string // empty means all for which the targets have the operations
 	Delete    string   // how the under store deletes; see history.Op.Delete
-	Record    Recorder
-	Now       func() int64 // nanoseconds since the start of the run
-	ThinkTime time.Duration
-	// Covered, if not nil, is closed once every workload has had maxFileActions actions.
+	// LenientIfMatch is set if the under store lets If-Match pass for an absent object.
+	LenientIfMatch bool
+	Record         Recorder
+	Now            func() int64 // nanoseconds since the start of the run
+	ThinkTime      time.Duration
+	// Covered, if not nil, is closed once every workload has had maxFileActions actions, and its
+	// essential actions have succeeded or it has had maxExtraActions more.
 	Covered chan<- struct{}
 }
 
@@ -84,6 +87,14 @@ var workloads = []workload{
 		doRead: 8, doPut: 2, doCreate: 3, doSwap: 4, doAppend: 4, doPublish: 1, doPublishNew: 1, doRename: 1,
 		doRenameNew: 1, doRemove: 2,
 	}},
+}
+
+// essential returns the actions that must succeed for the checker to regard the workload as tested.
+func (w workload) essential() []action {
+	if w.needs == doRemove { // A removal tests nothing without a conditional write.
+		return []action{doRead, doRemove, doCreate}
+	}
+	return []action{doRead, w.needs}
 }
 
 // includes reports whether a target takes part in an action of the workload.
@@ -139,6 +150,8 @@ func CheckWorkloads(names []string) error {
 const (
 	// maxFileActions keeps subjects short, so that contents stay small and a violation is readable.
 	maxFileActions = 80
+	// maxExtraActions limits the wait for an action that has lost every race or met a fault.
+	maxExtraActions = 4 * maxFileActions
 	// maxFileUnknown is lower than maxUnknown, because a rename can consist of three steps.
 	maxFileUnknown = 3
 	// maxPace limits how much an outage slows the clients that it does not affect.
@@ -171,9 +184,12 @@ type fileSubjects struct {
 	mu      sync.Mutex
 	current []*fileSubject // by group
 	started int
+	unread  []*fileSubject // the subjects that readAgain has not taken yet
 	// owed counts the actions that each workload lacks to be covered. It has no zeros.
 	owed map[string]int
-	rng  *rand.Rand
+	// unproven holds the essential actions of each workload that have not succeeded yet.
+	unproven map[string][]action
+	rng      *rand.Rand
 }
 
 // next counts an action on the group's subject, which it replaces first if it is exhausted.
@@ -188,10 +204,24 @@ func (f *fileSubjects) next(group int) *fileSubject {
 		s.name = fmt.Sprintf("%s%s-%d", history.FilesPrefix, s.workload.name, f.started)
 		s.writers = f.chooseWriters(s.workload)
 		f.current[group] = s
+		f.unread = append(f.unread, s)
 	}
 
 	s.actions++
 	f.count(s.workload.name)
+	return s
+}
+
+// takeUnread removes a subject from f.unread and returns it, or returns nil if there is none.
+func (f *fileSubjects) takeUnread() *fileSubject {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if len(f.unread) == 0 {
+		return nil
+	}
+	s := f.unread[0]
+	f.unread = f.unread[1:]
 	return s
 }
 
@@ -209,6 +239,23 @@ func (f *fileSubjects) count(workload string) {
 	}
 }
 
+// noteSuccess records that an action has succeeded in a workload. After the last essential one, the
+// workload no longer needs its extra actions.
+func (f *fileSubjects) noteSuccess(workload string, a action) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	i := slices.Index(f.unproven[workload], a)
+	if i < 0 {
+		return
+	}
+
+	f.unproven[workload] = slices.Delete(f.unproven[workload], i, i+1)
+	if owed := f.owed[workload]; owed > 0 && len(f.unproven[workload]) == 0 {
+		f.owed[workload] = max(owed-maxExtraActions, 1)
+	}
+}
+
 // chooseWriters returns a random subset of the targets that can write in a workload, with at least
 // two members if there are so many.
 func (f *fileSubjects) chooseWriters(w workload) []*target.Target {
@@ -217,8 +264,8 @@ func (f *fileSubjects) chooseWriters(w workload) []*target.Target {
 	return able[:min(2+f.rng.IntN(len(able)), len(able))]
 }
 
-// RunFiles runs clients that read and write files until ctx is done. It then lets their operations
-// finish, so that the caller can remove the directory.
+// RunFiles runs clients that read and write files until ctx is done. It then reads the files once
+// more, and lets all operations finish, so that the caller can remove the directory.
 func RunFiles(ctx context.Context, cfg FilesConfig) error {
 	if err := CheckWorkloads(cfg.Workloads); err != nil {
 		return err
@@ -226,11 +273,16 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 
 	subjects := &fileSubjects{
 		targets: cfg.Targets, current: make([]*fileSubject, cfg.Groups),
-		covered: cfg.Covered, owed: map[string]int{},
+		covered: cfg.Covered, owed: map[string]int{}, unproven: map[string][]action{},
 		rng: rand.New(rand.NewPCG(cfg.Seed, math.MaxUint64)),
 	}
 
 	for _, w := range workloads {
+		if cfg.LenientIfMatch && w.weights[doRemove] > 0 {
+			// An append could bring back a removed file, with a content that the history lacks.
+			w.weights[doAppend] = 0
+		}
+
 		named := slices.Contains(cfg.Workloads, w.name)
 		possible := slices.ContainsFunc(cfg.Targets, func(t *target.Target) bool { return w.includes(t, w.needs) })
 		switch {
@@ -238,7 +290,8 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 			return fmt.Errorf("no target has the operations of the workload %q", w.name)
 		case named, possible && len(cfg.Workloads) == 0:
 			subjects.workloads = append(subjects.workloads, w)
-			subjects.owed[w.name] = maxFileActions
+			subjects.owed[w.name] = maxFileActions + maxExtraActions
+			subjects.unproven[w.name] = w.essential()
 		}
 	}
 
@@ -256,10 +309,16 @@ func RunFiles(ctx context.Context, cfg FilesConfig) error {
 		_ = all.Go(ctx, "client", func() error { // cannot fail without a concurrency limit
 			for ctx.Err() == nil {
 				began := cfg.Now()
-				c.act(context.WithoutCancel(ctx), subjects.next(id/cfg.Clients))
+				s := subjects.next(id / cfg.Clients)
+				if a, ok := c.act(context.WithoutCancel(ctx), s); ok {
+					subjects.noteSuccess(s.workload.name, a)
+				}
+
 				lead := pace.lead(id, time.Duration(cfg.Now()-began))
 				_ = cfg.Host.Sleep(ctx, c.pause(lead)) // The loop checks ctx.
 			}
+
+			c.readAgain(context.WithoutCancel(ctx), subjects)
 			return nil
 		})
 	}
@@ -291,13 +350,13 @@ type fileClient struct {
 	rng    *rand.Rand
 	seq    int // combined with id to make the names of records unique
 
-	unanswered bool // the last operation had an unknown outcome
+	lastResult string // of the last operation
 }
 
 // pause returns the delay before the next action, which is on average ThinkTime plus lead.
 func (c *fileClient) pause(lead time.Duration) time.Duration {
 	jitter := time.Duration(2 * c.rng.Float64() * float64(lead))
-	if c.unanswered {
+	if c.lastResult == history.Unknown {
 		return filesRetryDelay
 	}
 	return c.cfg.ThinkTime + jitter
@@ -321,16 +380,16 @@ func (c *fileClient) choose(s *fileSubject) (action, bool) {
 	return choices[c.rng.IntN(len(choices))], true
 }
 
-// act performs one random action.
-func (c *fileClient) act(ctx context.Context, s *fileSubject) {
+// act performs one random action. It returns the action, and whether it succeeded.
+func (c *fileClient) act(ctx context.Context, s *fileSubject) (action, bool) {
 	a, ok := c.choose(s)
 	if !ok {
 		_ = c.cfg.Host.Sleep(ctx, retryDelay) // ctx never ends.
-		return
+		return a, false
 	}
 
 	shared := c.rng.Perm(s.workload.names)
-	name := string(rune('a' + shared[0]))
+	name := sharedName(shared[0])
 	switch a {
 	case doRead:
 		c.read(ctx, s, name)
@@ -348,7 +407,7 @@ func (c *fileClient) act(ctx context.Context, s *fileSubject) {
 			c.rename(ctx, s, own, name, a == doPublishNew)
 		}
 	case doRename, doRenameNew:
-		c.rename(ctx, s, name, string(rune('a'+shared[1])), a == doRenameNew)
+		c.rename(ctx, s, name, sharedName(shared[1]), a == doRenameNew)
 	case doRemove:
 		o := &history.Op{Kind: history.Remove, Path: name, Delete: c.cfg.Delete}
 		if _, isBucket := c.target.Files.(*target.Bucket); isBucket {
@@ -356,7 +415,27 @@ func (c *fileClient) act(ctx context.Context, s *fileSubject) {
 		}
 		c.do(ctx, s, o, func(ctx context.Context) error { return c.target.Remove(ctx, c.at(s, name)) })
 	}
+	return a, c.lastResult == history.OK
 }
+
+// readAgain reads the shared files of past subjects, until none is left or the target does not
+// answer. Only these reads show a write that reached the store long after its subject had ended.
+func (c *fileClient) readAgain(ctx context.Context, subjects *fileSubjects) {
+	if c.target.WriteOnly {
+		return
+	}
+
+	for s := subjects.takeUnread(); s != nil; s = subjects.takeUnread() {
+		for i := range s.workload.names {
+			c.read(ctx, s, sharedName(i))
+			if c.lastResult == history.Unknown {
+				return
+			}
+		}
+	}
+}
+
+func sharedName(index int) string { return string(rune('a' + index)) }
 
 // read returns the file's content as it is recorded, and its version, if it succeeds.
 func (c *fileClient) read(ctx context.Context, s *fileSubject, name string) (string, target.Version, bool) {
@@ -386,6 +465,10 @@ func (c *fileClient) swap(ctx context.Context, s *fileSubject, name string) {
 	}
 
 	o := &history.Op{Kind: history.Swap, Path: name, Value: c.newValue(), Expect: found}
+	if c.cfg.LenientIfMatch {
+		o.Only = history.OnlySameOrAbsent
+	}
+
 	data := encodeRecord(o.Value, c.size())
 	c.do(ctx, s, o, func(ctx context.Context) error {
 		err := c.target.Files.(target.Swapper).Swap(ctx, c.at(s, name), version, data)
@@ -422,8 +505,8 @@ func (c *fileClient) do(ctx context.Context, s *fileSubject, o *history.Op, call
 	}
 	c.cfg.Record.Op(o)
 
-	c.unanswered = o.Result == history.Unknown
-	if c.unanswered && !o.IsRead() {
+	c.lastResult = o.Result
+	if o.Result == history.Unknown && !o.IsRead() {
 		s.unknown.Add(1)
 	}
 	return err == nil

@@ -21,3 +21,21 @@ func TestCovered(t *testing.T) {
 		}
 	}
 }
+
+// TestExtraActions checks that a workload is owed extra actions until each essential action has
+// succeeded.
+func TestExtraActions(t *testing.T) {
+	f := &fileSubjects{
+		owed:     map[string]int{"swap": 5 + maxExtraActions},
+		unproven: map[string][]action{"swap": {doRead, doSwap}},
+	}
+	for _, step := range []struct {
+		succeeded action
+		owed      int
+	}{{doRead, 5 + maxExtraActions}, {doPut, 5 + maxExtraActions}, {doSwap, 5}, {doSwap, 5}} {
+		f.noteSuccess("swap", step.succeeded)
+		if f.owed["swap"] != step.owed {
+			t.Errorf("after action %d, %d actions are owed, want %d", step.succeeded, f.owed["swap"], step.owed)
+		}
+	}
+}

@@ -112,6 +112,8 @@ func applyToFiles(f files, o *history.Op) (result, found string, after files) {
 	switch {
 	case o.Kind == history.Put && o.Only == history.OnlyNew && exists:
 		return alreadyExists, "", f
+	case o.Kind == history.Swap && !exists && o.Only == history.OnlySameOrAbsent:
+		return history.OK, "", f.with(o.Path, o.Value)
 	case o.Kind == history.Swap && (!exists || content != o.Expect):
 		return refused, "", f
 	case o.Kind == history.Put, o.Kind == history.Swap:

@@ -33,6 +33,15 @@ func TestFiles(t *testing.T) {
 			1 2: put a=1: ok
 			3 4: remove a: ok
 			5 6: swap a=2 if=1: ?`, "stale", "ok"},
+		"a lenient compare-and-swap that brings back a removed file": {`
+			1 2: put a=1: ok
+			3 4: remove a: ok
+			5 6: swap a=2 if=1 ?: ok
+			7 8: read a: ok [2]`, "only=same-or-absent", ""},
+		"two winners of a lenient compare-and-swap": {`
+			1 2: put a=1: ok
+			3 6: swap a=2 if=1 only=same-or-absent: ok
+			4 5: swap a=3 if=1 only=same-or-absent: ?`, "stale", "ok"},
 		"a stale read": {`
 			1 2: put a=1: ok
 			3 4: put a=2: ok

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"path"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -13,6 +15,10 @@ const (
 	passthroughBytes = 4 << 20
 	// smallInterval is the average time between two replacements of a small file.
 	smallInterval = 400 * time.Millisecond
+	// busyDir holds all files but quietFiles quiet ones. It changes so often that the leader grants
+	// no cache leases in it, so an open of any path through it asks the leader.
+	busyDir    = "busy"
+	quietFiles = 2
 )
 
 // largeIntervals holds the time between two replacements of each large file. The longest lets a
@@ -24,6 +30,7 @@ type file struct {
 	id        int
 	name      string
 	large     bool
+	quiet     bool // the file is not in busyDir
 	interval  time.Duration
 	replacers []Replacer
 	rng       *rand.Rand
@@ -32,19 +39,19 @@ type file struct {
 	latest atomic.Int64
 	// acknowledged is the number of the oldest version that an open may return.
 	acknowledged atomic.Int64
-	// unordered is set once a write has failed. That write can still take effect after later ones,
-	// so acknowledged no longer advances.
-	unordered bool
+	// The keys of failed are the numbers of versions whose write has failed. Such a write can still
+	// take effect after later ones, so an open may return its version at any time.
+	failed sync.Map
 }
 
-// newFiles returns a small file for each replacer, two small files for all replacers, and lastly
-// the large files, which are also for all replacers.
+// newFiles returns a small file for each replacer, two small files for all replacers, the quiet
+// files, and lastly the large files, which are also for all replacers.
 func newFiles(cfg Config) []*file {
 	var files []*file
 	add := func(name string, interval time.Duration, replacers ...Replacer) *file {
 		id := len(files)
 		f := &file{
-			id: id, name: fmt.Sprintf("%d-%s", id, name), interval: interval, replacers: replacers,
+			id: id, name: fmt.Sprintf("%s/%d-%s", busyDir, id, name), interval: interval, replacers: replacers,
 			rng: rand.New(rand.NewPCG(cfg.Seed, uint64(id))),
 		}
 		files = append(files, f)
@@ -54,9 +61,17 @@ func newFiles(cfg Config) []*file {
 	for _, r := range cfg.Replacers {
 		add(r.Name, smallInterval, r)
 	}
+
 	for range 2 {
 		add("mixed", smallInterval, cfg.Replacers...)
 	}
+
+	for range quietFiles {
+		f := add("quiet", smallInterval, cfg.Replacers[0])
+		f.name = path.Base(f.name)
+		f.quiet = true
+	}
+
 	for _, interval := range largeIntervals {
 		add("large", interval, cfg.Replacers...).large = true
 	}
@@ -97,12 +112,14 @@ func (f *file) replace(ctx context.Context, r Replacer) error {
 	f.latest.Add(1)
 
 	if err != nil {
-		f.unordered = true
+		f.failed.Store(v.number, true)
+		return err
 	}
-	if !f.unordered && r.Refresh == nil {
+
+	if r.Refresh == nil {
 		f.acknowledged.Store(int64(v.number))
 	}
-	return err
+	return nil
 }
 
 // nextLength returns a random length in bytes. The first version of a large file is above the

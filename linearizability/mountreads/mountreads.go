@@ -1,7 +1,7 @@
 // Package mountreads checks that a read through a FUSE mount returns exactly one version of a file,
 // while files are replaced with other lengths. Contents describe themselves, so each read is
 // verified at once and no history is kept. The package starts no processes:
-// linearizability.RunMountReads calls it with the mounts of a new cluster.
+// linearizability.RunMountReads calls it in a child process, with the mounts of a new cluster.
 package mountreads
 
 import (
@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -39,10 +40,13 @@ type Config struct {
 	Replacers []Replacer // the first one creates the files, and must not bypass Forebay
 	Duration  time.Duration
 	MinReads  int // successful reads, of all mounts together
+	// Progress, if not nil, is called once the files exist, and then every progressInterval.
+	Progress func(*Report)
 }
 
 const (
-	readersPerMount = 2
+	readersPerMount  = 2
+	progressInterval = 50 * time.Millisecond
 	// maxOvertime limits how long a run continues after Config.Duration to reach its minimums.
 	maxOvertime = 5 * time.Minute
 	// callTimeout limits a replacement, and the wait for the last reads.
@@ -54,6 +58,10 @@ const (
 // any case. The caller must stop the mounts to end a call that hangs.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
 	report := newReport(cfg)
+	if err := os.Mkdir(filepath.Join(cfg.Mounts[0].Dir, busyDir), 0o777); err != nil {
+		return report, err
+	}
+
 	files := newFiles(cfg)
 	for _, f := range files {
 		if err := f.replace(ctx, cfg.Replacers[0]); err != nil {
@@ -69,12 +77,32 @@ func Run(ctx context.Context, cfg Config) (*Report, error) {
 		running.Go(func() { f.keepReplacing(ctx, report) })
 	}
 
-	for i := range readersPerMount * len(cfg.Mounts) {
-		r := &reader{
-			mount: cfg.Mounts[i/readersPerMount], files: files, report: report,
-			rng: rand.New(rand.NewPCG(cfg.Seed, uint64(len(files)+i))),
+	if cfg.Progress != nil {
+		running.Go(func() {
+			for more := true; more; more = pause(ctx, progressInterval) {
+				cfg.Progress(report)
+			}
+		})
+	}
+
+	stream := uint64(len(files))
+	newReader := func(m Mount) *reader {
+		stream++
+		return &reader{mount: m, files: files, report: report, rng: rand.New(rand.NewPCG(cfg.Seed, stream))}
+	}
+
+	for _, m := range cfg.Mounts {
+		for range readersPerMount {
+			r := newReader(m)
+			running.Go(func() { r.run(ctx) })
 		}
-		running.Go(func() { r.run(ctx) })
+
+		for _, f := range files {
+			if m.CloseToOpen && f.quiet {
+				r := newReader(m)
+				running.Go(func() { r.poll(ctx, f) })
+			}
+		}
 	}
 
 	err := awaitVerdict(ctx, cfg.Duration, report)

@@ -28,6 +28,8 @@ var readKinds = []string{readToEOF, readSize, readMapped, heldContinued, heldToE
 const (
 	// thinkTime keeps readers that hit the page cache from starving the other processes.
 	thinkTime = 500 * time.Microsecond
+	// pollInterval is the delay between two reads of reader.poll.
+	pollInterval = 20 * time.Millisecond
 	// maxHeld is the number of descriptors that a reader holds across replacements.
 	maxHeld = 6
 	// One of largeOdds reads is of a large file.
@@ -79,6 +81,15 @@ func (r *reader) run(ctx context.Context) {
 
 	for _, d := range r.held {
 		d.close()
+	}
+}
+
+// poll reads only f, until ctx ends. In a partition, run soon blocks on a file that its mount has
+// not cached. A reader of one cached file continues, and shows whether the mount's lease expires.
+func (r *reader) poll(ctx context.Context, f *file) {
+	debug.SetPanicOnFault(true)
+	for pause(ctx, pollInterval) {
+		r.readFresh(f)
 	}
 }
 
@@ -160,6 +171,9 @@ func (r *reader) read(d *descriptor, kind, age string) {
 	r.buf = data
 
 	v, wrong := r.verifier.verify(data, d.file.id, d.oldest)
+	if _, failed := d.file.failed.Load(v.number); failed && wrong != nil && wrong.kind == oldVersion {
+		wrong = nil
+	}
 	if wrong == nil && sizeBytes != len(data) {
 		wrong = violationf(wrongLength, "got %v, but fstat returned %d bytes", v, sizeBytes)
 	}

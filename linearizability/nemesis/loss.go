@@ -2,6 +2,7 @@ package nemesis
 
 import (
 	"math/rand/v2"
+	"slices"
 	"time"
 )
 
@@ -15,17 +16,19 @@ const (
 
 // loss is the network's packet loss state. The zero value loses nothing.
 type loss struct {
+	node  string // if not empty, only the links of this node lose data
 	rate  float64
 	rng   *rand.Rand
 	count int64
 }
 
-// Lose makes all links lose the given fraction of their data until Heal is called. Each read from a
-// proxied connection is lost or delivered as a unit, called a chunk.
-func (n *Network) Lose(share float64, seed uint64) {
+// Lose makes the links of a node, or all links if node is empty, lose the given fraction of their
+// data until Heal is called. Each read from a proxied connection is lost or delivered as a unit,
+// called a chunk.
+func (n *Network) Lose(node string, share float64, seed uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.loss = loss{rate: share, rng: rand.New(rand.NewPCG(seed, 0))}
+	n.loss = loss{node: node, rate: share, rng: rand.New(rand.NewPCG(seed, 0))}
 }
 
 // Lost returns the number of chunks lost since Lose was called. Heal resets it.
@@ -39,12 +42,13 @@ func (n *Network) Lost() int64 {
 // retransmission, or truncated, in which case breaks is true and the caller must close the
 // connection. The random sequence depends only on the seed, but which chunks it affects depends on
 // timing.
-func (n *Network) applyLoss(c chunk) (arrives chunk, breaks bool) {
+func (n *Network) applyLoss(direction [2]string, c chunk) (arrives chunk, breaks bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 
 	l := &n.loss
-	if l.rate == 0 || l.rng.Float64() >= l.rate {
+	spared := l.node != "" && !slices.Contains(direction[:], l.node)
+	if spared || l.rate == 0 || l.rng.Float64() >= l.rate {
 		return c, false
 	}
 

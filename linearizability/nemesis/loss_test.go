@@ -18,11 +18,11 @@ func TestApplyLoss(t *testing.T) { testenv.Virtual(t, testApplyLoss) }
 func testApplyLoss(t *testing.T) {
 	lost := func(seed uint64) (which []int) {
 		n := NewNetwork(nil)
-		n.Lose(0.1, seed)
+		n.Lose("", 0.1, seed)
 
 		sent, broken := chunk{[]byte("entry"), time.Now()}, 0
 		for i := range 3000 {
-			c, breaks := n.applyLoss(sent)
+			c, breaks := n.applyLoss([2]string{"a", "b"}, sent)
 			if breaks == (len(c.data) == len(sent.data)) {
 				t.Fatalf("%q arrived, connection broken: %t", c.data, breaks)
 			}
@@ -50,13 +50,13 @@ func TestLossLeavesNoGap(t *testing.T) { testenv.Virtual(t, testLossLeavesNoGap)
 
 func testLossLeavesNoGap(t *testing.T) {
 	n, c, r := echo(t)
-	n.Lose(1, 1)
+	n.Lose("", 1, 1)
 	n.Heal()
 	if !ping(t, c, r, longWait) || n.Lost() != 0 {
 		t.Fatal("a healed network lost data")
 	}
 
-	n.Lose(1, 1)
+	n.Lose("", 1, 1)
 	for attempts := 0; ping(t, c, r, longWait); attempts++ {
 		if attempts == 20 {
 			t.Fatal("the connection survived 100% loss")

@@ -25,29 +25,43 @@ const (
 // Nemesis injects faults into one cluster. It is not safe for concurrent use.
 type Nemesis struct {
 	Cluster  *testcluster.Cluster
-	Prefix   string // precedes the names of nodes in the history, to tell clusters apart
+	Prefix   string   // precedes the names of nodes in the history, to tell clusters apart
+	Targets  []string // see history.Fault.Targets
 	Network  *Network
 	Schedule *Schedule
 	Record   *history.Writer
 	Now      func() int64 // nanoseconds since the start of the run
 }
 
-// IdentifyMaster returns a function for NewNetwork that names the master that opened a connection.
-// get returns the cluster, or nil if it has not started yet.
-func IdentifyMaster(get func() *testcluster.Cluster) func(from *net.TCPAddr) string {
-	return func(from *net.TCPAddr) string {
+// otherCaller names every process that is not a node of the cluster, such as a Go client.
+const otherCaller = "client"
+
+// Identify returns a function for NewNetwork that names the node that opened a connection. get
+// returns the cluster, or nil if it has not started yet.
+func Identify(get func() *testcluster.Cluster) func(from net.Conn) string {
+	return func(from net.Conn) string {
 		c := get()
 		if c == nil {
 			return ""
 		}
 
-		processes := map[string]int{}
-		for _, n := range c.Nodes("master") {
-			if pid := n.PID(); pid != 0 {
-				processes[n.Name] = pid
+		socket, err := peerSocket(from)
+		if err != nil {
+			return "" // The caller has died.
+		}
+
+		for _, n := range c.Nodes("") {
+			if owns(n.PID(), socket) {
+				return n.Name
 			}
 		}
-		return owner(from.Port, processes)
+
+		for _, n := range c.Nodes("mount") {
+			if pid, err := n.DaemonPID(); err == nil && owns(pid, socket) {
+				return n.Name
+			}
+		}
+		return otherCaller
 	}
 }
 
@@ -76,7 +90,10 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 // roles has the role of the target of each fault that does not strike a master.
-var roles = map[string]string{KillWorker: "worker", PauseWorker: "worker", KillGateway: "gateway"}
+var roles = map[string]string{
+	KillWorker: "worker", PauseWorker: "worker", IsolateWorker: "worker", KillSender: "worker",
+	KillGateway: "gateway", KillDaemon: "mount", IsolateMount: "mount",
+}
 
 // runStep injects a fault, heals it, records it and waits for recovery. It records the fault even
 // on error, so that the history shows what broke the cluster.
@@ -97,7 +114,7 @@ func (n *Nemesis) runStep(ctx context.Context, s Step) error {
 		target = nodes[s.Seed%uint64(len(nodes))]
 	}
 
-	f := &history.Fault{Fault: s.Fault, Node: target.Name, Begin: n.Now()}
+	f := &history.Fault{Fault: s.Fault, Node: target.Name, Targets: n.Targets, Begin: n.Now()}
 	err := n.inject(ctx, s, target, f)
 	f.Node = n.Prefix + f.Node
 	f.End = n.Now()
@@ -122,7 +139,11 @@ func (n *Nemesis) waitRecovered(after string) error {
 // inject injects a fault and returns once it is healed. It fails if a master cannot be restarted or
 // does not catch up.
 func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, f *history.Fault) error {
-	defer n.Network.Heal()
+	defer func() {
+		f.Affected += n.Network.Held() + n.Network.Lost()
+		n.Network.Heal()
+	}()
+
 	switch s.Fault {
 	case Kill, KillWorker, KillGateway:
 		return restart(ctx, s.Duration, target)
@@ -162,9 +183,8 @@ func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, 
 		sleep(ctx, s.Duration)
 	case Loss:
 		f.Node = fmt.Sprintf("all by %.1f%%", 100*s.LossRate)
-		n.Network.Lose(s.LossRate, s.Seed)
+		n.Network.Lose("", s.LossRate, s.Seed)
 		sleep(ctx, s.Duration)
-		f.Affected = n.Network.Lost()
 	case DiskSlow, Clock:
 		return injectHostFault(ctx, s, target, f)
 	case DiskFull:
@@ -175,6 +195,15 @@ func (n *Nemesis) inject(ctx context.Context, s Step, target *testcluster.Node, 
 	case Deaf, Mute:
 		n.cut(target, s.Fault == Mute, s.Fault == Deaf)
 		sleep(ctx, s.Duration)
+	case IsolateWorker, IsolateMount:
+		n.cutFromCluster(target)
+		sleep(ctx, s.Duration)
+	case KillDaemon:
+		return killDaemon(ctx, target)
+	case IsolateStore, HoldWrites, HoldReplies, LoseWrites:
+		n.injectStoreFault(ctx, s, f)
+	case KillSender:
+		return n.killSender(ctx, s, target)
 	}
 	return nil
 }
@@ -251,6 +280,28 @@ func (n *Nemesis) isolate(s Step, target *testcluster.Node) string {
 		return n.cut(target, true, true, masters[s.Node])
 	}
 	return n.cut(target, true, true)
+}
+
+// cutFromCluster partitions target from all other nodes and from the clients, in both directions.
+func (n *Nemesis) cutFromCluster(target *testcluster.Node) {
+	others := []string{otherCaller}
+	for _, node := range n.Cluster.Nodes("") {
+		if node != target {
+			others = append(others, node.Name)
+		}
+	}
+
+	for _, other := range others {
+		n.Network.Cut(target.Name, other)
+		n.Network.Cut(other, target.Name)
+	}
+}
+
+// killDaemon kills the FUSE daemon of a mount, and waits for the next one even if the run ends.
+func killDaemon(ctx context.Context, mount *testcluster.Node) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), readyTimeout)
+	defer cancel()
+	return mount.KillDaemon(ctx)
 }
 
 // transfer requests that a master transfer its leadership to any other master.

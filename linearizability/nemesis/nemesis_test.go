@@ -33,7 +33,7 @@ func fakeCluster(t *testing.T, masters int) *Nemesis {
 	}
 
 	start := time.Now()
-	n := &Nemesis{Cluster: c, Network: NewNetwork(func(*net.TCPAddr) string { return "" }), Now: func() int64 {
+	n := &Nemesis{Cluster: c, Network: NewNetwork(func(net.Conn) string { return "" }), Now: func() int64 {
 		return int64(time.Since(start))
 	}}
 	t.Cleanup(func() {
@@ -180,64 +180,53 @@ func (n *Nemesis) logDir(t *testing.T) string {
 	return filepath.Dir(log)
 }
 
-// TestOwnerOfSockets checks that socketAt ignores other addresses and closing sockets, and that
-// owner finds only open ports of the listed processes.
-func TestOwnerOfSockets(t *testing.T) {
-	const rest = " 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 "
-	for name, c := range map[string]struct{ table, want string }{
-		"nothing": {"", ""},
-		"header only": {
-			"  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n", "",
-		},
-		"truncated line":  {"   0: 0100007F:1F90 00000000:0000 0A", ""},
-		"another address": {"   0: 0200007F:1F90" + rest + "5 1\n", ""},
-		"remote port": {
-			"   0: 0100007F:0001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000     0        0 5 1\n", "",
-		},
-		"after a closing socket": {
-			"   0: 0100007F:1F90" + rest + "0 1\n   1: 0100007F:1F90" + rest + "77 1\n", "socket:[77]",
-		},
-		"no final newline": {"   0: 0100007F:1F90" + rest + "78 1", "socket:[78]"},
-	} {
-		if got := socketAt(c.table, 8080); got != c.want {
-			t.Errorf("%s: %q, want %q", name, got, c.want)
-		}
-	}
-
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	port := l.Addr().(*net.TCPAddr).Port
-	if got := owner(port, map[string]int{"init": 1 << 30, "m2": os.Getpid()}); got != "m2" {
-		t.Errorf("owner of the test's own port = %q", got)
-	}
-	if got := owner(port, map[string]int{"m1": 1 << 30}); got != "" {
-		t.Errorf("owner of an unlisted process's port = %q", got)
-	}
-
-	_ = l.Close()
-	if got := owner(port, map[string]int{"m2": os.Getpid()}); got != "" {
-		t.Errorf("owner of a closed port = %q", got)
-	}
-}
-
-// TestIdentifyMaster checks that IdentifyMaster returns "" before the cluster has started, and for
-// a connection from a process that is not a master.
-func TestIdentifyMaster(t *testing.T) {
+// connect returns both ends of a TCP connection.
+func connect(t *testing.T) (dialed, accepted net.Conn) {
+	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 
+	dialed, err = net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = dialed.Close() })
+
+	accepted, err = l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = accepted.Close() })
+	return dialed, accepted
+}
+
+// TestPeerSocket checks that peerSocket finds the caller's end of a connection while that is open.
+func TestPeerSocket(t *testing.T) {
+	dialed, accepted := connect(t)
+	socket, err := peerSocket(accepted)
+	if err != nil || !owns(os.Getpid(), socket) || owns(1<<30, socket) {
+		t.Errorf("the test is not the only owner of %q: %v", socket, err)
+	}
+
+	_ = dialed.Close()
+	if socket, err := peerSocket(accepted); err == nil {
+		t.Errorf("found %q after it was closed", socket)
+	}
+}
+
+// TestIdentify checks that Identify rejects connections before the cluster has started, and takes a
+// process that is not a node for a client.
+func TestIdentify(t *testing.T) {
+	_, accepted := connect(t)
 	n := fakeCluster(t, 2)
 	n.Cluster.Nodes("master")[0].Kill() // a dead master has no PID to search
 
-	for name, c := range map[string]*testcluster.Cluster{"no cluster yet": nil, "connection from the test": n.Cluster} {
-		if got := IdentifyMaster(func() *testcluster.Cluster { return c })(l.Addr().(*net.TCPAddr)); got != "" {
-			t.Errorf("%s: %q", name, got)
+	for want, c := range map[string]*testcluster.Cluster{"": nil, otherCaller: n.Cluster} {
+		if got := Identify(func() *testcluster.Cluster { return c })(accepted); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }

@@ -11,26 +11,26 @@ import (
 	"github.com/forebay/forebay/system/host/sockets"
 )
 
-// Network runs a loopback proxy in front of each master's Raft port, so that all traffic between
-// masters passes through it. Each directed link can be cut or delayed, and all links can be made
-// lossy.
+// Network runs loopback proxies in front of the ports of a cluster and of its under store. Each
+// directed link between two nodes can be cut or delayed, and links can be made lossy.
 //
-// A cut link buffers its data and delivers it when healed, as TCP retransmission would, so a master
+// A cut link buffers its data and delivers it when healed, as TCP retransmission would, so a node
 // can receive very old messages. Connections stay open and new ones are accepted, which allows
 // one-way partitions.
 type Network struct {
-	// identify returns the name of the master that opened a connection.
-	identify func(from *net.TCPAddr) string
+	// identify returns the name of the node that opened a connection.
+	identify func(from net.Conn) string
 
 	mu    sync.Mutex
 	links map[[2]string]*link
 	open  map[io.Closer]bool // listeners and connections
 	loss  loss
+	held  int64 // see Held
 	done  bool
 	wg    sync.WaitGroup
 }
 
-// link is the state of the traffic from one master to another. The channel healed is closed by the
+// link is the state of the traffic from one node to another. The channel healed is closed by the
 // next call to Network.Heal.
 type link struct {
 	healed chan struct{}
@@ -38,14 +38,14 @@ type link struct {
 	delay  time.Duration
 }
 
-// NewNetwork returns a Network without proxies. identify returns the name of the master that opened
+// NewNetwork returns a Network without proxies. identify returns the name of the node that opened
 // a connection, or "" to reject the connection.
-func NewNetwork(identify func(from *net.TCPAddr) string) *Network {
+func NewNetwork(identify func(from net.Conn) string) *Network {
 	return &Network{identify: identify, links: map[[2]string]*link{}, open: map[io.Closer]bool{}}
 }
 
-// Front starts a proxy for a master's journal address and returns the proxy's address.
-func (n *Network) Front(master, journal string) (string, error) {
+// Front starts a proxy for an address of the named server, and returns the proxy's address.
+func (n *Network) Front(server, address string) (string, error) {
 	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
 		return "", err
@@ -60,24 +60,24 @@ func (n *Network) Front(master, journal string) (string, error) {
 			if err != nil {
 				return
 			}
-			n.wg.Go(func() { n.serve(from, master, journal) })
+			n.wg.Go(func() { n.serve(from, server, address) })
 		}
 	})
 	return l.Addr().String(), nil
 }
 
 // serve proxies one connection until either side closes it. It identifies the caller by its source
-// port, because all masters share one IP address.
-func (n *Network) serve(from net.Conn, master, journal string) {
+// port, because all nodes share one IP address.
+func (n *Network) serve(from net.Conn, server, address string) {
 	defer n.untrack(from)
-	caller := n.identify(from.RemoteAddr().(*net.TCPAddr))
+	caller := n.identify(from)
 	if caller == "" || !n.track(from) {
 		return
 	}
 
-	to, err := sockets.DialTimeout(context.Background(), journal, time.Second)
+	to, err := sockets.DialTimeout(context.Background(), address, time.Second)
 	if err != nil {
-		return // the master is down
+		return // the server is down
 	}
 	defer n.untrack(to)
 
@@ -85,11 +85,12 @@ func (n *Network) serve(from net.Conn, master, journal string) {
 		return
 	}
 
+	r := &route{caller: caller, server: server}
 	var both sync.WaitGroup
 	for _, direction := range []struct {
 		from, to net.Conn
-		link     [2]string
-	}{{from, to, [2]string{caller, master}}, {to, from, [2]string{master, caller}}} {
+		link     func(data []byte) [2]string
+	}{{from, to, r.request}, {to, from, r.reply}} {
 		both.Go(func() {
 			n.forward(direction.from, direction.to, direction.link)
 			_, _ = direction.from.Close(), direction.to.Close() // also stops the other direction
@@ -109,8 +110,8 @@ const maxInFlightChunks = 64
 
 // forward copies data in order, applying the link's delay and blocking while the link is cut. A
 // separate goroutine keeps reading and timestamps each chunk, so delays do not accumulate or reduce
-// throughput.
-func (n *Network) forward(from, to net.Conn, direction [2]string) {
+// throughput. linkOf returns the link over which a chunk travels.
+func (n *Network) forward(from, to net.Conn, linkOf func(data []byte) [2]string) {
 	sent := make(chan chunk, maxInFlightChunks)
 	n.wg.Go(func() {
 		defer close(sent)
@@ -126,15 +127,26 @@ func (n *Network) forward(from, to net.Conn, direction [2]string) {
 		}
 	})
 
+	var linger time.Duration
 	for c := range sent {
-		c, breaks := n.applyLoss(c)
+		direction := linkOf(c.data)
+		c, breaks := n.applyLoss(direction, c)
 		if !n.waitForLink(direction, c.at) {
 			break
 		}
 		if _, err := to.Write(c.data); err != nil || breaks {
 			break
 		}
+
+		linger = 0
+		if direction[1] == storeWrites {
+			linger = retransmitDelay
+		}
 	}
+
+	// A server cancels a request if its connection closes. Let it first apply the write of a sender
+	// that has died or given up, which is the worse case.
+	time.Sleep(linger)
 
 	_ = from.Close() // stops the reader
 	for range sent { // discard the rest
@@ -148,6 +160,9 @@ func (n *Network) waitForLink(direction [2]string, sent time.Time) bool {
 	for {
 		n.mu.Lock()
 		l := n.link(direction)
+		if l.cut {
+			n.held++
+		}
 		healed := l.healed
 		cut := l.cut
 		delay := l.delay
@@ -174,14 +189,21 @@ func (n *Network) link(direction [2]string) *link {
 	return n.links[direction]
 }
 
-// Cut buffers all traffic from one master to another until Heal is called.
+// Cut buffers all traffic from one node to another until Heal is called.
 func (n *Network) Cut(from, to string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.link([2]string{from, to}).cut = true
 }
 
-// Delay delays traffic from one master to another until Heal is called.
+// Held returns how many directions of connections have data waiting at a cut link. Heal resets it.
+func (n *Network) Held() int64 {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.held
+}
+
+// Delay delays traffic from one node to another until Heal is called.
 func (n *Network) Delay(from, to string, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -198,6 +220,7 @@ func (n *Network) Heal() {
 // heal wakes the goroutines that are blocked on cut links and resets every link. n.mu must be held.
 func (n *Network) heal() {
 	n.loss = loss{}
+	n.held = 0
 	for _, l := range n.links {
 		close(l.healed)
 		*l = link{healed: make(chan struct{})}

@@ -13,7 +13,10 @@ import (
 )
 
 // echo starts an echo server behind a proxy for master "b", and connects to it as master "a".
-func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
+func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) { return echoAs(t, "b") }
+
+// echoAs is like echo for a server with the given name.
+func echoAs(t *testing.T, server string) (*Network, net.Conn, *bufio.Reader) {
 	t.Helper()
 	l, err := sockets.Listen("127.0.0.1:0")
 	if err != nil {
@@ -30,8 +33,8 @@ func echo(t *testing.T) (*Network, net.Conn, *bufio.Reader) {
 		}
 	}()
 
-	n := NewNetwork(func(*net.TCPAddr) string { return "a" })
-	address, err := n.Front("b", l.Addr().String())
+	n := NewNetwork(func(net.Conn) string { return "a" })
+	address, err := n.Front(server, l.Addr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +115,7 @@ func testDelay(t *testing.T) {
 func TestUnknownCallerRejected(t *testing.T) { testenv.Virtual(t, testUnknownCallerRejected) }
 
 func testUnknownCallerRejected(t *testing.T) {
-	n := NewNetwork(func(*net.TCPAddr) string { return "" })
+	n := NewNetwork(func(net.Conn) string { return "" })
 	defer n.Close()
 
 	address, err := n.Front("b", "127.0.0.1:1")
@@ -129,18 +132,5 @@ func testUnknownCallerRejected(t *testing.T) {
 	_ = c.SetReadDeadline(time.Now().Add(longWait))
 	if _, err := c.Read(make([]byte, 1)); err == nil || os.IsTimeout(err) {
 		t.Errorf("the connection stayed open: %v", err)
-	}
-}
-
-// TestSocketAt checks the parsing of /proc/net/tcp.
-func TestSocketAt(t *testing.T) {
-	const table = `sl local_address rem_address st tx_queue rx_queue tr tm->when retrnsmt uid timeout inode
-   0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1
-   1: 0100007F:1F91 0100007F:1F90 06 00000000:00000000 03:00001700 00000000     0        0 0 3 0000000000000000
-`
-	for port, want := range map[int]string{8080: "socket:[4711]", 8081: "", 1: ""} {
-		if got := socketAt(table, port); got != want {
-			t.Errorf("port %d: %q, want %q", port, got, want)
-		}
 	}
 }

@@ -12,9 +12,9 @@
 //
 // # Mechanisms
 //
-// Process faults use signals. Network faults use a proxy in front of each master's Raft port,
-// because firewall rules need root and affect both directions of a connection. Disk and clock
-// faults use package powerloss.
+// Process faults use signals. Network faults use proxies in front of the servers' ports, because
+// firewall rules need root and affect both directions of a connection. Disk and clock faults use
+// package powerloss.
 package nemesis
 
 import (
@@ -50,12 +50,27 @@ const (
 
 // Fault kinds for clusters that serve data. A schedule has them only if they are named.
 const (
-	KillWorker  = "kill-worker"
-	PauseWorker = "pause-worker" // delays the worker's requests to the under store, too
-	KillGateway = "kill-gateway"
+	KillWorker    = "kill-worker"
+	PauseWorker   = "pause-worker" // delays the worker's requests to the under store, too
+	KillGateway   = "kill-gateway"
+	KillDaemon    = "kill-daemon"    // SIGKILL of a FUSE daemon, which its supervisor replaces
+	IsolateWorker = "isolate-worker" // a worker reaches only the under store
+	IsolateMount  = "isolate-mount"  // a FUSE mount reaches no master or worker
 )
 
-var dataFaults = []weightedFault{{KillWorker, 4}, {PauseWorker, 3}, {KillGateway, 1}}
+// Fault kinds between a cluster and its under store. A schedule has them only if they are named.
+const (
+	IsolateStore = "isolate-store" // all requests are held, and delivered late
+	HoldWrites   = "hold-writes"   // writes are held, and delivered late
+	HoldReplies  = "hold-replies"  // the store applies writes, but its replies are held
+	LoseWrites   = "lose-writes"   // packet loss of writes and their replies
+	KillSender   = "kill-sender"   // a worker is killed, and its write is delivered long afterwards
+)
+
+var dataFaults = []weightedFault{
+	{KillWorker, 4}, {PauseWorker, 3}, {KillGateway, 1}, {KillDaemon, 3}, {IsolateWorker, 3}, {IsolateMount, 4},
+	{IsolateStore, 2}, {HoldWrites, 3}, {HoldReplies, 3}, {LoseWrites, 4}, {KillSender, 3},
+}
 
 // maxJumpMs limits clock jumps, so that they never expire a client's session. A jump in one
 // direction followed by one in the other, plus the minute for which clients work on one directory,

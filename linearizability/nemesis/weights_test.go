@@ -64,7 +64,7 @@ func TestWeights(t *testing.T) {
 func TestLinksAreIndependent(t *testing.T) { testenv.Virtual(t, testLinksAreIndependent) }
 
 func testLinksAreIndependent(t *testing.T) {
-	n := NewNetwork(func(*net.TCPAddr) string { return "" })
+	n := NewNetwork(func(net.Conn) string { return "" })
 	ab, ba := [2]string{"a", "b"}, [2]string{"b", "a"}
 	n.Cut("a", "b")
 	n.Delay("b", "a", time.Nanosecond)

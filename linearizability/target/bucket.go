@@ -9,10 +9,12 @@ import (
 	"io"
 	"path"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/aws/smithy-go"
@@ -56,6 +58,9 @@ func openBucket(ctx context.Context, name, prefix string, o *options) (Files, er
 	return NewBucket(BucketConfig{AWS: loaded, Name: name, Prefix: prefix, Multipart: o.flag("multipart")}), nil
 }
 
+// Endpoint returns the URL of the server, or "" for AWS.
+func (b *Bucket) Endpoint() string { return aws.ToString(b.client.Options().BaseEndpoint) }
+
 // Mount returns the URI and the options with which a cluster mounts the same prefix.
 func (b *Bucket) Mount(ctx context.Context) (uri string, options map[string]string, err error) {
 	key, err := b.cfg.AWS.Credentials.Retrieve(ctx)
@@ -69,11 +74,31 @@ func (b *Bucket) Mount(ctx context.Context) (uri string, options map[string]stri
 	if key.SessionToken != "" {
 		options["session_token"] = key.SessionToken
 	}
-	if endpoint := b.client.Options().BaseEndpoint; endpoint != nil {
-		options["endpoint"] = *endpoint
+	if endpoint := b.Endpoint(); endpoint != "" {
+		options["endpoint"] = endpoint
 		options["path_style"] = "true"
 	}
 	return "s3://" + path.Join(b.cfg.Name, b.cfg.Prefix), options, nil
+}
+
+// FromMount returns the files that a cluster would mount. uri and options are the results of
+// Bucket.Mount, or uri is a directory.
+func FromMount(uri string, options map[string]string) Files {
+	location, isBucket := strings.CutPrefix(uri, "s3://")
+	if !isBucket {
+		return &Path{Dir: uri}
+	}
+
+	cfg := BucketConfig{AWS: aws.Config{
+		Region: options["region"],
+		Credentials: credentials.NewStaticCredentialsProvider(
+			options["access_key"], options["secret_key"], options["session_token"]),
+	}}
+	cfg.Name, cfg.Prefix, _ = strings.Cut(location, "/")
+	if endpoint := options["endpoint"]; endpoint != "" {
+		cfg.AWS.BaseEndpoint = &endpoint
+	}
+	return NewBucket(cfg)
 }
 
 func (b *Bucket) key(name string) *string { return new(path.Join(b.cfg.Prefix, name)) }
@@ -103,6 +128,25 @@ func (b *Bucket) RemoveAll(ctx context.Context, name string) error {
 		}
 	}
 	return nil
+}
+
+// List returns the names of the files in a directory.
+func (b *Bucket) List(ctx context.Context, dir string) (names []string, err error) {
+	pages := s3.NewListObjectsV2Paginator(b.client,
+		&s3.ListObjectsV2Input{Bucket: &b.cfg.Name, Prefix: new(*b.key(dir) + "/"), Delimiter: new("/")})
+	for pages.HasMorePages() {
+		page, err := pages.NextPage(ctx)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, object := range page.Contents {
+			if _, name := path.Split(*object.Key); name != "" { // The directory's marker has none.
+				names = append(names, name)
+			}
+		}
+	}
+	return names, nil
 }
 
 // Read implements Files. The version is the ETag.

@@ -94,6 +94,7 @@ See docs/reference/linearizability.md for the history format.`,
 	}
 
 	cmd.AddCommand(checkRunCommand(), checkVerifyCommand(), checkReportCommand(), checkReadsCommand())
+	cmd.AddCommand(checkReadersCommand(), checkMountCommand())
 	return cmd
 }
 
@@ -269,11 +270,8 @@ func printReport(to io.Writer, r *checker.Report) {
 	}
 
 	fmt.Fprintln(to)
-	for _, name := range slices.Sorted(maps.Keys(r.Faults)) {
-		fmt.Fprintf(to, "%-12s %9d\n", name, r.Faults[name])
-	}
-
 	if len(r.Faults) > 0 {
+		printFaultCounts(to, r)
 		fmt.Fprintln(to)
 	}
 	if r.Files.All == 0 {
@@ -292,6 +290,27 @@ func printReport(to io.Writer, r *checker.Report) {
 	for _, problem := range r.Untested {
 		fmt.Fprintf(to, "  untested: %s\n", problem)
 	}
+}
+
+// printFaultCounts prints how often each kind of fault was injected. For files, it adds the
+// outcomes of the conditional writes that were in progress in the faulty cluster.
+func printFaultCounts(to io.Writer, r *checker.Report) {
+	table := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
+	fmt.Fprint(table, "fault\tinjected\taffected")
+	if r.Files.All > 0 {
+		fmt.Fprint(table, "\tconditional writes: ok\tconflict\tunknown")
+	}
+	fmt.Fprintln(table)
+
+	for _, kind := range slices.Sorted(maps.Keys(r.Faults)) {
+		c := r.Faults[kind]
+		fmt.Fprintf(table, "%s\t%d\t%d", kind, c.Injected, c.Affected)
+		if r.Files.All > 0 {
+			fmt.Fprintf(table, "\t%d\t%d\t%d", c.Conditional.OK, c.Conditional.Failed, c.Conditional.Unknown)
+		}
+		fmt.Fprintln(table)
+	}
+	_ = table.Flush() // As elsewhere in the report, errors of the terminal are ignored.
 }
 
 func printNamespaceCounts(to io.Writer, r *checker.Report) {

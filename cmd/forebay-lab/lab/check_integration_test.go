@@ -37,7 +37,7 @@ func TestContents(t *testing.T) {
 	t.Run("minio", func(t *testing.T) {
 		// MinIO ignores If-Match on DELETE, and lets If-Match pass if the object is absent.
 		checkContents(t, "--forebay", binary, "--store", startMinIO(t),
-			"--deletes", "unconditional", "--workloads", "overwrite,create,swap,append,rename")
+			"--deletes", "unconditional", "--lenient-if-match")
 	})
 
 	t.Run("versitygw", func(t *testing.T) {

@@ -71,7 +71,7 @@ func TestCheckReport(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "why")
 	out, err := check(t, "report", historyFile(t, "v=1"), "--out", dir, "--json")
 	if ExitCode(err) != codeViolation || !strings.Contains(out, `"verdict": "violation"`) ||
-		!strings.Contains(out, `"pause": 1`) {
+		!strings.Contains(out, `"injected": 1`) {
 		t.Errorf("%v:\n%s", err, out)
 	}
 

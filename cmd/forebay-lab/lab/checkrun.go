@@ -17,7 +17,6 @@ import (
 	"github.com/forebay/forebay/linearizability"
 	"github.com/forebay/forebay/linearizability/history"
 	"github.com/forebay/forebay/linearizability/load"
-	"github.com/forebay/forebay/linearizability/nemesis"
 	"github.com/forebay/forebay/linearizability/target"
 )
 
@@ -46,7 +45,8 @@ Options follow a "?" and are separated by "&". Every target also has name=NAME, 
 read-only=WORKLOAD,... Credentials come from the FOREBAY_* variables, or as for the AWS CLI.
 
 With --store, it starts two clusters that share a bucket or directory, and tests the contents of
-files through their Go clients, gateways and FUSE mounts, and directly in the store.
+files through their Go clients, gateways and FUSE mounts, and directly in the store. It kills
+and partitions their processes, and holds or loses their writes to a bucket with an http endpoint.
 
 ` + historyPartsHelp
 
@@ -90,7 +90,7 @@ func checkRunCommand() *cobra.Command {
 	c.flags(cmd)
 	flags.StringVar(&c.out, "out", "check-results",
 		"directory for the history, junit.xml, and visualizations and timelines of violations")
-	flags.IntVar(&cfg.Masters, "masters", 3, "number of masters")
+	faultFlags(cmd, cfg)
 	flags.IntVar(&cfg.Groups, "groups", 4, "number of client groups; the clients of a group all work on the same part")
 	flags.IntVar(&cfg.Clients, "clients", 4, "number of clients per group; raised to the number of targets")
 	flags.DurationVar(&cfg.Duration, "duration", time.Minute, "length of the run")
@@ -99,10 +99,6 @@ func checkRunCommand() *cobra.Command {
 	flags.Uint64Var(&cfg.Seed, "seed", 0, "random seed for faults and operations (default: the current time)")
 	flags.BoolVar(&c.simulated, "simulated", false,
 		"run the masters and clients in the simulator, with the faults that it supports")
-	flags.BoolVar(&cfg.NoFaults, "no-faults", false, "inject no faults")
-	flags.StringSliceVar(&cfg.Faults, "faults", nil,
-		"faults to inject, as described in docs/reference/linearizability.md: "+strings.Join(nemesis.Names(), ",")+
-			"; with --store: "+strings.Join(linearizability.StoreFaults, ",")+" (default: all)")
 	flags.IntVar(&c.minOperations, "min-operations", 0, "fail if the history has fewer operations than this")
 
 	flags.StringArrayVar(&c.targets, "target", nil, "test file contents through this `target`; may be repeated")
@@ -111,14 +107,25 @@ func checkRunCommand() *cobra.Command {
 		"workloads on file contents: "+strings.Join(load.Workloads(), ",")+" (default: all)")
 	flags.StringVar(&c.deletes, "deletes", "atomic",
 		"how a shared store deletes the source of a rename: atomic, or after a copy, conditional or unconditional")
-	flags.StringVar(&cfg.FaultCommand, "fault-command", "",
-		"shell `command` that injects one fault and heals it; runs repeatedly, with --target or --store")
+	flags.BoolVar(&cfg.LenientIfMatch, "lenient-if-match", false,
+		"the store lets If-Match pass if the object is absent, as MinIO does")
 
 	cmd.MarkFlagsMutuallyExclusive("target", "store", "simulated")
-	cmd.MarkFlagsMutuallyExclusive("no-faults", "fault-command")
 	cmd.MarkFlagsMutuallyExclusive("target", "faults")
 	cmd.MarkFlagsMutuallyExclusive("target", "masters")
 	return cmd
+}
+
+// faultFlags adds the flags that check run and check reads share.
+func faultFlags(cmd *cobra.Command, cfg *linearizability.Config) {
+	flags := cmd.Flags()
+	flags.IntVar(&cfg.Masters, "masters", 3, "number of masters")
+	flags.BoolVar(&cfg.NoFaults, "no-faults", false, "inject no faults")
+	flags.StringSliceVar(&cfg.Faults, "faults", nil,
+		"faults to inject, as listed in docs/reference/linearizability.md (default: all that apply)")
+	flags.StringVar(&cfg.FaultCommand, "fault-command", "",
+		"shell `command` that injects one fault and heals it; runs repeatedly, and needs a check of file contents")
+	cmd.MarkFlagsMutuallyExclusive("no-faults", "fault-command")
 }
 
 // run records a history and checks it. It does so even if the run failed, because a cluster that
@@ -168,12 +175,12 @@ func (c *checkRun) prepare(cmd *cobra.Command) (recordFunc, error) {
 		cfg.Seed = uint64(time.Now().UnixNano())
 	}
 
-	c.needsFault = !cfg.NoFaults && (len(cfg.Faults) > 0 || cfg.FaultCommand != "")
+	c.needsFault = !cfg.NoFaults && (len(cfg.Faults) > 0 || cfg.FaultCommand != "" || c.store != "")
 	if cmd.Flags().Changed("target") || cmd.Flags().Changed("store") {
 		return c.prepareContents(cmd.Context())
 	}
 
-	for _, name := range []string{"workloads", "deletes", "fault-command"} {
+	for _, name := range []string{"workloads", "deletes", "lenient-if-match", "fault-command"} {
 		if cmd.Flags().Changed(name) {
 			return nil, fmt.Errorf("--%s needs --target or --store", name)
 		}
@@ -188,7 +195,7 @@ func (c *checkRun) prepare(cmd *cobra.Command) (recordFunc, error) {
 	// Run the masters from this binary (see masterCommand), which can simulate power loss. Killing
 	// a plain master would lose nothing that reached the page cache.
 	var err error
-	cfg.MasterBinary, err = os.Executable()
+	cfg.LabBinary, err = os.Executable()
 	if err != nil {
 		return nil, err
 	}
@@ -219,12 +226,12 @@ func (c *checkRun) prepareContents(ctx context.Context) (recordFunc, error) {
 	}
 
 	c.cfg.LogDir = c.out
-	if _, err := linearizability.StoreSchedule(c.cfg); err != nil {
+	if err := c.open(ctx, c.store); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context, cfg linearizability.Config, out io.Writer) error {
 		return linearizability.RunStore(ctx, cfg, c.opened[0], out)
-	}, c.open(ctx, c.store)
+	}, linearizability.CheckFaults(c.cfg, linearizability.StoreFaults(c.opened[0]))
 }
 
 // open opens targets and adds them to c.opened.

@@ -67,12 +67,13 @@ func TestCheckReportLines(t *testing.T) {
 	printReport(&out, &checker.Report{Verdict: "a violation", Masters: 3, Clients: 16, Seconds: 61.25, Seed: 7,
 		Operations: checker.Count{Subjects: 5, All: 100, OK: 80, Failed: 15, Unknown: 5},
 		Trees:      checker.Count{Subjects: 2, All: 60, OK: 60},
-		Faults:     map[string]int{"pause": 3, "kill": 4}, Undecided: []string{"tree-9"},
+		Faults:     map[string]checker.FaultCount{"pause": {Injected: 3}, "kill": {Injected: 4}},
+		Undecided:  []string{"tree-9"},
 		Violations: []*checker.Window{{Subject: "key-4", Operations: 6, Last: "get 3"}}})
 
 	text := out.String()
 	for name, want := range map[string]string{
-		"on trees": "2 60 60 0 0", "on keys": "0 0 0 0 0", "all": "5 100 80 15 5", "kill": "4", "pause": "3",
+		"on trees": "2 60 60 0 0", "on keys": "0 0 0 0 0", "all": "5 100 80 15 5", "kill": "4 0", "pause": "3 0",
 		"verdict:": "a violation (in 0.0 s and 0 MiB)", "  key-4,": "6 operations: get 3", "  tree-9:": "undecided",
 		"3 masters,": "16 clients, 61.2 s, seed 7",
 	} {
