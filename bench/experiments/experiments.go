@@ -62,7 +62,7 @@ func define[S any](
 func All() []Experiment {
 	return []Experiment{
 		imageNetScale(), training(), applications(), mountPeers(), traces(), datasetSnapshots(), modelBroadcast(),
-		alluxioPeer(), guarantees(), largeNamespace(), scaling(), overloadedMasters(),
+		alluxioPeer(), anomalies(), guarantees(), largeNamespace(), scaling(), overloadedMasters(),
 		faults(), simulatorFidelity(), mutants(), soakTest(),
 	}
 }

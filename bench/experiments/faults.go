@@ -103,7 +103,7 @@ func runHistories(ctx context.Context, e *env, s faultsScenario) error {
 	}
 
 	cfg := linearizability.Config{
-		Binary: e.Binary, MasterBinary: self, Masters: 3, Groups: 4, Clients: 4, Duration: s.History, Seed: s.Seed,
+		Binary: e.Binary, LabBinary: self, Masters: 3, Groups: 4, Clients: 4, Duration: s.History, Seed: s.Seed,
 		Delete: history.DeleteAtomic,
 	}
 	err = addHistory(e, "namespace", func(out io.Writer, _ harness.Metrics) error {
@@ -125,43 +125,64 @@ func runHistories(ctx context.Context, e *env, s faultsScenario) error {
 	return checkSharedStore(ctx, e, cfg)
 }
 
-// checkSharedStore runs the two checks in which another program writes to the store.
+// Names of the two checks in which another program writes to the store.
+const (
+	sharedStore = "shared store"
+	mountReads  = "reads through mounts"
+)
+
+// checkSharedStore runs those two checks on the MinIO binary that FOREBAY_MINIO names.
 func checkSharedStore(ctx context.Context, e *env, cfg linearizability.Config) error {
-	const shared, mounts = "shared store", "reads through mounts"
-	if err := e.bed.Available(testbed.Of(testbed.FUSE)); err != nil {
-		e.result.Missing(shared, err)
-		e.result.Missing(mounts, err)
+	binary := os.Getenv("FOREBAY_MINIO")
+	missing := e.bed.Available(testbed.Of(testbed.FUSE))
+	if _, err := os.Stat(binary); err != nil {
+		missing = errors.New("FOREBAY_MINIO does not name a MinIO server")
+	}
+	if missing != nil {
+		e.result.Missing(sharedStore, missing)
+		e.result.Missing(mountReads, missing)
 		return nil
 	}
 
-	dir, err := e.bed.TempDir("shared")
-	if err != nil {
+	if err := e.bed.UseMinIO(ctx, binary); err != nil {
 		return err
 	}
+	store := &target.Target{Name: "store", Files: target.FromMount("s3://"+testbed.Bucket, e.bed.MountOptions())}
 
-	// A directory has no compare-and-swap against a program that takes no lock.
-	store := &target.Target{
-		Name: "store", Files: &target.Path{Dir: dir}, ReadOnlyIn: []string{"swap", "append", "mixed"},
-	}
-	err = addHistory(e, shared, func(out io.Writer, _ harness.Metrics) error {
+	// See "What a store cannot do" in docs/guide/guarantees.md.
+	cfg.Delete = history.DeleteUnconditional
+	cfg.LenientIfMatch = true
+	err := addHistory(e, sharedStore, func(out io.Writer, _ harness.Metrics) error {
 		return linearizability.RunStore(ctx, cfg, store, out)
 	})
 	if err != nil {
 		return err
 	}
+	return addMountReads(ctx, e, cfg, store)
+}
 
+// addMountReads checks reads through FUSE mounts, and adds its counts.
+func addMountReads(ctx context.Context, e *env, cfg linearizability.Config, store *target.Target) error {
 	const minReads = 5000
-	report, err := linearizability.RunMountReads(ctx, cfg, store, minReads)
-	if report != nil && report.Violations() > 0 {
-		err = errors.Join(err, errors.New("reads through mounts returned wrong contents"), report.Print(e.Progress))
+	result, err := linearizability.RunMountReads(ctx, cfg, store, minReads)
+	if result != nil && result.Violations > 0 {
+		err = errors.Join(err, fmt.Errorf("reads through mounts returned wrong contents:\n%s", result.Text))
 	}
 	if err != nil {
 		return err
 	}
 
-	reads, failed := report.Reads()
-	e.result.Add(harness.Point{Case: "history", System: mounts}, 1,
-		harness.Metrics{"operations": float64(reads), "failed": float64(failed), "faults": 0})
+	m := harness.Metrics{"operations": float64(result.Succeeded), "failed": float64(result.Failed)}
+	e.result.Quietly(func() {
+		for kind, c := range sorted(result.Faults) {
+			m["faults"] += float64(c.Injected)
+			e.result.Add(harness.Point{Case: "faults, " + mountReads, System: kind}, 1, harness.Metrics{
+				"count": float64(c.Injected), "affected": float64(c.Affected), "reads": float64(c.Reads),
+			})
+		}
+	})
+
+	e.result.Add(harness.Point{Case: "history", System: mountReads}, 1, m)
 	return nil
 }
 
@@ -179,9 +200,13 @@ func addHistory(e *env, name string, record func(io.Writer, harness.Metrics) err
 	}
 
 	e.result.Quietly(func() {
-		for kind, n := range sorted(report.Faults) {
-			m["faults"] += float64(n)
-			e.result.Add(harness.Point{Case: "faults, " + name, System: kind}, 1, harness.Metrics{"count": float64(n)})
+		for kind, c := range sorted(report.Faults) {
+			m["faults"] += float64(c.Injected)
+			e.result.Add(harness.Point{Case: "faults, " + name, System: kind}, 1, harness.Metrics{
+				"count": float64(c.Injected), "affected": float64(c.Affected),
+				"conditional_ok": float64(c.Conditional.OK), "conditional_conflicts": float64(c.Conditional.Failed),
+				"conditional_unknown": float64(c.Conditional.Unknown),
+			})
 		}
 	})
 

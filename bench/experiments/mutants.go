@@ -12,13 +12,11 @@ import (
 	"github.com/forebay/forebay/bench/plot"
 )
 
-// firstSweep is the report of the first sweep of the independent mutants, which cannot be repeated.
-// They are its first independentMutants entries. The others are from an earlier review.
+// firstSweep is the report of the first sweep of the independent mutants. It cannot be repeated,
+// because the simulator has since learned from them.
 //
-//go:embed data/mutants-independent.json
+//go:embed data/mutants-blind-1.json
 var firstSweep []byte
-
-const independentMutants = 10
 
 type mutantsScenario struct {
 	Report string `yaml:"report"` // the file that forebay-mutants wrote
@@ -32,7 +30,8 @@ type mutantsReport struct {
 
 type mutantOutcome struct {
 	Name, Outcome string
-	Seeds         int // the limit of the sweep, or 0 if there was none
+	Seeds         int // the length of the sweep
+	ReachedBy     int // the number of seeds that execute a changed line
 	Seed          int // the first that failed, or 0
 }
 
@@ -69,12 +68,12 @@ func recordMutants(_ context.Context, e *env, s mutantsScenario) error {
 
 	e.result.Quietly(func() {
 		addMutants(e.result, "all", now.Mutants)
-		addMutants(e.result, "independent, first try", first.Mutants[:independentMutants])
+		addMutants(e.result, "independent, first try", first.Mutants)
 	})
 	return nil
 }
 
-// addMutants records the outcomes of a set. A mutant that was not swept counts as missed.
+// addMutants records the outcomes of a set.
 func addMutants(r *harness.Result, set string, all []mutantOutcome) {
 	count := func(matches func(mutantOutcome) bool) (n float64) {
 		for _, m := range all {
@@ -88,16 +87,16 @@ func addMutants(r *harness.Result, set string, all []mutantOutcome) {
 	with := func(outcome string) float64 { return count(func(m mutantOutcome) bool { return m.Outcome == outcome }) }
 	total := float64(len(all))
 	hardest := slices.MaxFunc(all, func(a, b mutantOutcome) int { return a.Seed - b.Seed })
-	shortest := slices.MinFunc(all, func(a, b mutantOutcome) int { return a.Seeds - b.Seeds })
+	longest := slices.MaxFunc(all, func(a, b mutantOutcome) int { return a.Seeds - b.Seeds })
+	reached := count(func(m mutantOutcome) bool { return m.ReachedBy > 0 || m.Outcome == "killed" })
 
 	r.Add(harness.Point{Case: "outcomes", System: set}, 1, harness.Metrics{
-		"mutants": total, "swept": count(func(m mutantOutcome) bool { return m.Seeds > 0 }),
+		"mutants": total, "reached": reached, "seeds": float64(longest.Seeds), "highest_seed": float64(hardest.Seed),
 		"detected": with("killed"), "detected_pct": 100 * with("killed") / total,
-		"by_test": with("killed by a test"), "undetectable": with("explained"), "survived": with("SURVIVED"),
-		"highest_seed": float64(hardest.Seed), "fewest_seeds": float64(shortest.Seeds),
+		"by_test": with("killed by a test"), "explained": with("explained"), "survived": with("SURVIVED"),
 	})
 
-	for _, seeds := range []int{1, 2, 5, 10, 20, 50, 150} {
+	for _, seeds := range []int{1, 2, 5, 10, 20, 50, 100, 200, 400} {
 		detected := count(func(m mutantOutcome) bool {
 			if m.Seed == 0 { // A sweep that hangs or crashes names no seed.
 				return m.Outcome == "killed" && m.Seeds <= seeds

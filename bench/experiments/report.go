@@ -101,7 +101,9 @@ func (x Experiment) readme(r *harness.Result, figures []plot.Figure) ([]byte, er
 	if m.Standard && len(r.Samples) > 0 {
 		b.WriteString("\n## Reading\n")
 		var t *template.Template
-		t, err = template.New(x.Name).Parse(reading)
+		t, err = template.New(x.Name).Funcs(template.FuncMap{
+			"anomalyTable": func(name string) string { return anomalyTable(r, name) },
+		}).Parse(reading)
 		if err == nil {
 			err = t.Execute(&b, harness.NumbersOf(r))
 		}

@@ -30,11 +30,9 @@ func (b *Testbed) rcloneCommand(ctx context.Context, args ...string) (*exec.Cmd,
 	}
 
 	b.result.RecordVersion(ctx, "rclone", program, "version")
-	// Without --use-server-modtime, rclone sends a HEAD request for each file.
-	cmd := exec.CommandContext(ctx, program,
-		append(args, "--config", os.DevNull, "--use-server-modtime", "--s3-no-check-bucket")...)
+	cmd := exec.CommandContext(ctx, program, append(args, "--config", os.DevNull, "--s3-no-check-bucket")...)
 	cmd.Env = append(os.Environ(), "RCLONE_CONFIG_STORE_TYPE=s3", "RCLONE_CONFIG_STORE_PROVIDER=Other",
-		"RCLONE_CONFIG_STORE_ENDPOINT="+b.store.Endpoint, "RCLONE_CONFIG_STORE_REGION="+remotestore.Region,
+		"RCLONE_CONFIG_STORE_ENDPOINT="+b.endpoint, "RCLONE_CONFIG_STORE_REGION="+remotestore.Region,
 		"RCLONE_CONFIG_STORE_ACCESS_KEY_ID="+remotestore.AccessKey,
 		"RCLONE_CONFIG_STORE_SECRET_ACCESS_KEY="+remotestore.SecretKey, "AWS_CA_BUNDLE=")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: true}
@@ -63,25 +61,30 @@ func (b *Testbed) rcloneMount(ctx context.Context, s System, w *workloads.Worklo
 	return b.rcloneCommand(ctx, append([]string{
 		"mount", "store:" + Bucket, point, "--cache-dir", cache, "--vfs-cache-mode", mode, "--vfs-write-back", "0",
 		"--vfs-cache-max-size", fmt.Sprintf("%dB", s.cacheBytes(w)), "--vfs-fast-fingerprint",
+		"--use-server-modtime", // Without it, rclone sends a HEAD request for each file.
 	}, s.RcloneFlags...)...)
 }
 
 // s3fsMount returns the command that mounts the bucket with s3fs, which uploads a file in close and
 // in fsync.
 func (b *Testbed) s3fsMount(ctx context.Context, s System, point, cache string) (*exec.Cmd, error) {
+	if s.CacheBytes > 0 {
+		b.result.Note("s3fs has no limit on the size of its cache")
+	}
+	return b.s3fsCommand(ctx, point, "-o", "use_cache="+cache)
+}
+
+// s3fsCommand returns an s3fs command with only the options that it needs to use the bucket.
+func (b *Testbed) s3fsCommand(ctx context.Context, point string, flags ...string) (*exec.Cmd, error) {
 	program, err := b.Find("s3fs")
 	if err != nil {
 		return nil, err
 	}
 
 	b.result.RecordVersion(ctx, "s3fs", program, "--version")
-	if s.CacheBytes > 0 {
-		b.result.Note("s3fs has no limit on the size of its cache")
-	}
-
-	cmd := exec.CommandContext(ctx, program, Bucket, point, "-f", "-o", fmt.Sprintf(
-		"url=%s,use_path_request_style,use_cache=%s,uid=%d,gid=%d,umask=022",
-		b.store.Endpoint, cache, os.Getuid(), os.Getgid()))
+	options := fmt.Sprintf("url=%s,use_path_request_style,uid=%d,gid=%d,umask=022",
+		b.endpoint, os.Getuid(), os.Getgid())
+	cmd := exec.CommandContext(ctx, program, append([]string{Bucket, point, "-f", "-o", options}, flags...)...)
 	cmd.Env = append(os.Environ(), "AWSACCESSKEYID="+remotestore.AccessKey, "AWSSECRETACCESSKEY="+remotestore.SecretKey,
 		"AWS_ACCESS_KEY_ID="+remotestore.AccessKey, "AWS_SECRET_ACCESS_KEY="+remotestore.SecretKey)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: true}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/harness"
-	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/sim/model"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
@@ -260,7 +259,7 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 		cfg.Env = append(cfg.Env, "FOREBAY_MASTER_HTTP_PROFILES=true", "FOREBAY_WORKER_HTTP_PROFILES=true")
 	}
 	if s.TLS {
-		cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_MOUNTS=s3://,"+b.store.Endpoint+","+dir)
+		cfg.Env = append(cfg.Env, "FOREBAY_SECURITY_MOUNTS=s3://,"+b.endpoint+","+dir)
 	}
 	if s.Eviction != "" {
 		cfg.Env = append(cfg.Env, "FOREBAY_WORKER_EVICTION="+s.Eviction)
@@ -316,9 +315,6 @@ func (b *Testbed) startCluster(ctx context.Context, in *Instance, s System, w *w
 // MountBucket mounts a bucket of the embedded store at /BUCKET in an embedded cluster.
 func (b *Testbed) MountBucket(ctx context.Context, in *Instance, bucket string) error {
 	return admin.For(in.Client).Mount(ctx, admin.Mount{
-		Path: dfs.Root.Join(bucket), URI: "s3://" + bucket, SyncInterval: dfs.SyncAuto, Options: map[string]string{
-			"endpoint": b.store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
-			"path_style": "true", "region": remotestore.Region,
-		},
+		Path: dfs.Root.Join(bucket), URI: "s3://" + bucket, SyncInterval: dfs.SyncAuto, Options: b.MountOptions(),
 	})
 }

@@ -28,6 +28,7 @@ import (
 	"github.com/forebay/forebay/bench/plot"
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs/ufstest/minioserver"
 	"github.com/forebay/forebay/workloads"
 	"github.com/forebay/forebay/workloads/target/s3target"
 )
@@ -47,7 +48,9 @@ type Testbed struct {
 	result *harness.Result
 	dir    string
 
-	store    *remotestore.Store // nil until a system needs it
+	store    *remotestore.Store  // nil until a system needs it
+	minIO    *minioserver.Server // nil unless it replaces store
+	endpoint string              // of store or minIO
 	s3       *minio.Client
 	workload *workloads.Workload // the workload whose data set is in the bucket, or nil
 	dirty    bool                // a trial may have changed the bucket
@@ -80,6 +83,9 @@ func (b *Testbed) Close() error {
 	if b.store != nil {
 		b.store.Close()
 	}
+	if b.minIO != nil {
+		b.minIO.Stop()
+	}
 	return os.RemoveAll(b.dir)
 }
 
@@ -97,15 +103,24 @@ func (b *Testbed) Store(ctx context.Context) (_ *remotestore.Store, err error) {
 		return nil, err
 	}
 
-	b.s3, err = minio.New(strings.TrimPrefix(b.store.Endpoint, "http://"),
+	if err := b.createBucket(ctx, b.store.Endpoint); err != nil {
+		return nil, err
+	}
+	return b.store, b.store.SetModel(b.cfg.Store)
+}
+
+// createBucket creates the bucket on a server, which all systems then use.
+func (b *Testbed) createBucket(ctx context.Context, endpoint string) (err error) {
+	b.endpoint = endpoint
+	b.s3, err = minio.New(strings.TrimPrefix(endpoint, "http://"),
 		&minio.Options{Creds: storeCredentials(), Region: remotestore.Region})
 	if err == nil {
 		err = b.s3.MakeBucket(ctx, Bucket, minio.MakeBucketOptions{})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("create a bucket in the embedded store: %w", err)
+		return fmt.Errorf("create a bucket in the embedded store: %w", err)
 	}
-	return b.store, b.store.SetModel(b.cfg.Store)
+	return nil
 }
 
 func storeCredentials() *credentials.Credentials {
@@ -115,7 +130,7 @@ func storeCredentials() *credentials.Credentials {
 // Direct returns the embedded store's bucket. The store must have been started.
 func (b *Testbed) Direct() (*s3target.Bucket, error) {
 	return s3target.New(s3target.Config{
-		Endpoint: b.store.Endpoint, Bucket: Bucket, Region: remotestore.Region, Credentials: storeCredentials(),
+		Endpoint: b.endpoint, Bucket: Bucket, Region: remotestore.Region, Credentials: storeCredentials(),
 		Attempts: 100, // A request-rate limit must slow a workload down, not end it.
 	})
 }

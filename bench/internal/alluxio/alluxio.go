@@ -1,5 +1,5 @@
 // Package alluxio starts and drives Alluxio 2.9.6, so that benchmarks can compare Forebay with it.
-// It runs one master, one worker, and clients that use Alluxio's native Java API. It never
+// It runs one master, one worker, FUSE daemons, and clients that use the native Java API. It never
 // downloads anything: .ci/install/alluxio installs the JDK and the jars.
 //
 // Alluxio's Raft port binds 0.0.0.0 whatever is configured, so the caller must run in a network
@@ -21,9 +21,13 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/forebay/forebay/system/host/hosttest"
 )
+
+// Version is the version of Alluxio in pom.xml.
+const Version = "2.9.6"
 
 //go:embed *.java
 var drivers embed.FS
@@ -65,6 +69,8 @@ type Config struct {
 	// Bucket is mounted at /data, unless it is empty. Endpoint has the form
 	// "http://127.0.0.1:port", and is addressed in path style.
 	Endpoint, Bucket, AccessKey, SecretKey string
+	// JVMFlags are added to the flags of every JVM.
+	JVMFlags []string
 }
 
 // Cluster is a running master and worker. Its methods are safe for concurrent use.
@@ -203,7 +209,7 @@ func (c *Cluster) spawn(name string, cmd *exec.Cmd) (*process, error) {
 
 // java returns the command that runs a main class with the cluster's configuration.
 func (c *Cluster) java(flags []string, class string, args ...string) *exec.Cmd {
-	return c.jdk("java", slices.Concat(c.commonFlags(), flags, []string{class}, args)...)
+	return c.jdk("java", slices.Concat(c.commonFlags(), c.config.JVMFlags, flags, []string{class}, args)...)
 }
 
 // jdk returns the command that runs a program of the JDK. The environment is minimal, so that
@@ -219,6 +225,14 @@ func (c *Cluster) jdk(program string, args ...string) *exec.Cmd {
 
 func (c *Cluster) path(names ...string) string {
 	return filepath.Join(c.config.Dir, filepath.Join(names...))
+}
+
+// FUSECommand returns the command that mounts the bucket at point with Alluxio's FUSE daemon, which
+// needs libfuse 2. flags are for the JVM. The caller must run the command, and end it before Close.
+func (c *Cluster) FUSECommand(point string, flags []string) *exec.Cmd {
+	cmd := c.java(slices.Concat(clientFlags, flags), "alluxio.fuse.AlluxioFuse", "-m", point, "-a", "/data")
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM, Setpgid: true}
+	return cmd
 }
 
 // PIDs returns the process IDs of the "master" and the "worker".

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- The jars of Alluxio's master, worker and client. The install script copies them; nothing is built. -->
+<!-- The jars of Alluxio's master, worker, client and FUSE daemon. The install script copies them; nothing is built. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>com.github.forebay</groupId>
@@ -45,6 +45,11 @@
     <dependency>
       <groupId>org.alluxio</groupId>
       <artifactId>alluxio-core-client-fs</artifactId>
+      <version>${alluxio.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.alluxio</groupId>
+      <artifactId>alluxio-integration-fuse</artifactId>
       <version>${alluxio.version}</version>
     </dependency>
     <dependency>

@@ -14,11 +14,12 @@ import (
 
 // TestRun kills one leader and checks that the report is consistent.
 func TestRun(t *testing.T) {
+	binary := testenv.Forebay(t) // Building it does not count toward the deadline.
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
 	r, err := Run(ctx, Config{
-		Binary: testenv.Forebay(t), Kills: 1, Method: killloop.Kill, Writers: 2, Seed: 1, Out: io.Discard,
+		Binary: binary, Kills: 1, Method: killloop.Kill, Writers: 2, Seed: 1, Out: io.Discard,
 	})
 	if err != nil {
 		t.Fatal(err)
