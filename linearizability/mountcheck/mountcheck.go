@@ -162,6 +162,7 @@ func Run(ctx context.Context, a, b Mount, cfg Config) (_ *Report, err error) {
 		scratch: "forebay-check-" + strings.ToLower(rand.Text()[:10]),
 		start:   time.Now(),
 	}
+
 	if err := r.sides[1].checkRoot(); err != nil {
 		return nil, fmt.Errorf("the second mount must be a directory: %w", err)
 	}

@@ -231,6 +231,7 @@ func (d *dirHandle) take() (*dfs.FileStatus, error) {
 		}
 		return nil, err
 	}
+
 	if s == nil {
 		return nil, nil
 	}
