@@ -68,7 +68,7 @@ func (c *campaign) run(ctx context.Context, mutants []*mutant) ([]result, error)
 	results := make([]result, len(mutants))
 	var pending []*mutant
 	for i, m := range mutants {
-		if saved, found := c.checkpoint.load(m); found && saved.Outcome == killed && saved.Seed <= c.seeds {
+		if saved, found := c.checkpoint.load(m); found && saved.Outcome == killed && saved.Seeds <= c.seeds {
 			results[i] = saved
 		} else {
 			pending = append(pending, m)

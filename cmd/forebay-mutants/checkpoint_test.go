@@ -34,4 +34,8 @@ func TestResume(t *testing.T) {
 			t.Errorf("%s was killed by seed %d, want %d", mutants[i].Name, results[i].Seed, want)
 		}
 	}
+
+	if r := run(5, map[string]int{"done": 3})[0]; r.Seeds != 5 {
+		t.Errorf("a campaign of 5 seeds reports a sweep of %d", r.Seeds)
+	}
 }
