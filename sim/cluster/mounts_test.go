@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/sim/world"
+	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // TestMountTablePollsAreStaggered checks that workers that start together poll the mount table at
@@ -59,4 +62,25 @@ func TestMountTablePollsAreStaggered(t *testing.T) {
 			t.Errorf("%d workers polled within %v", workers/4+1, d)
 		}
 	}
+}
+
+// TestWriteAfterMountBecomesWritable writes before the workers' next heartbeat tells them of the
+// change.
+func TestWriteAfterMountBecomesWritable(t *testing.T) {
+	onBothStores(t, func(s *sharedStore) {
+		setReadOnly := func(readOnly bool) {
+			s.check(admin.For(s.client).UpdateMount(s.ctx, "/m", admin.MountUpdate{ReadOnly: &readOnly}))
+		}
+
+		through := client.WithWriteType(dfs.WriteThrough)
+		s.check(s.client.WriteFile(s.ctx, "/m/f", []byte("old"), through))
+		setReadOnly(true)
+		s.check(s.node.Sleep(s.ctx, 5*time.Second))
+
+		_, err := s.client.ReadFile(s.ctx, "/m/f") // The worker now opens the store read-only.
+		s.check(err)
+
+		setReadOnly(false)
+		s.check(s.client.WriteFile(s.ctx, "/m/f", []byte("new"), through, client.WithOverwrite()))
+	})
 }

@@ -235,6 +235,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Data.PeerAddress = w.members.PeerAddress
 	c.Data.Loaded = func(b dfs.BlockID) { w.sender.KeepReplica(b) }
 	c.Data.Mount = w.mounts.get
+	c.Data.RefreshMounts = w.refreshMounts
 	c.Data.Logger = w.log
 
 	if shared, ok := h.(host.SharedDisk); ok {

@@ -36,6 +36,8 @@ type Config struct {
 	Store   *blockstore.Store
 	Fetcher *fetch.Fetcher
 	Mount   func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
+	// RefreshMounts brings the stores that Mount returns up to date with the leader's mount table.
+	RefreshMounts func()
 	// PeerAddress, if not nil, returns the address of another live worker, and otherwise "".
 	PeerAddress func(context.Context, dfs.WorkerID) string
 	// Loaded, if not nil, is called when a load or a repair has cached a part of a block.

@@ -148,6 +148,10 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*incomin
 	if header.ToUfs {
 		u.ufs, err = s.create(ctx, header)
 	}
+	if dfs.IsKind(err, dfs.ReadOnly) { // The mount may have become writable since the last heartbeat.
+		s.c.RefreshMounts()
+		u.ufs, err = s.create(ctx, header)
+	}
 	if err == nil && header.StagingFile != "" {
 		err = u.beginStaged(ctx)
 	}
