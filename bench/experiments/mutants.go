@@ -96,7 +96,11 @@ func addMutants(r *harness.Result, set string, all []mutantOutcome) {
 		"by_test": with("killed by a test"), "explained": with("explained"), "survived": with("SURVIVED"),
 	})
 
-	for _, seeds := range []int{1, 2, 5, 10, 20, 50, 100, 200, 400} {
+	for _, seeds := range []int{1, 2, 5, 10, 20, 50, 100, 150, 200, 400} {
+		if seeds > longest.Seeds {
+			break
+		}
+
 		detected := count(func(m mutantOutcome) bool {
 			if m.Seed == 0 { // A sweep that hangs or crashes names no seed.
 				return m.Outcome == "killed" && m.Seeds <= seeds
