@@ -100,8 +100,8 @@ func measure(ctx context.Context, root, dir string, seeds int, progress io.Write
 	}
 
 	// The main package must be instrumented too, or the process writes no coverage data.
-	if err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./fuse/...,./cmd/forebay-lab", "-o", binary,
-		"./cmd/forebay-lab"); err != nil {
+	if err := run("go", "build", "-p", "2", "-cover", "-coverpkg=./system/...,./fuse/...,./cmd/forebay-lab",
+		"-o", binary, "./cmd/forebay-lab"); err != nil {
 		return "", err
 	}
 	if err := run(binary, "sim", "sweep", "--allow-unreached", "--save=", "--seeds",
