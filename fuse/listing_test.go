@@ -91,6 +91,36 @@ func testListingFailsAfterRemoteRename(t *testing.T) {
 	wantStatus(t, fuse.Status(syscall.ESTALE), f.ReadDir(nil, in, out))
 }
 
+// TestListingKeepsEntriesBeforeFailure checks that a reply which has entries succeeds, and that the
+// next request reports the error. The kernel never forgets the nodes of a failed reply.
+func TestListingKeepsEntriesBeforeFailure(t *testing.T) {
+	testenv.Virtual(t, testListingKeepsEntriesBeforeFailure)
+}
+
+func testListingKeepsEntriesBeforeFailure(t *testing.T) {
+	const entries = 1010 // more than a page
+	f := unmounted(t, cluster(t))
+	for i := range entries {
+		ok(t, f.c.Mkdir(t.Context(), fmt.Sprint("/d/", i), client.WithParents()))
+	}
+
+	in := f.openDir(t, "d")
+	in.Size = 32 // room for one entry
+	f.readEntry(t, in)
+	ok(t, f.c.Rename(t.Context(), "/d", "/e"))
+
+	in.Size = 1 << 20
+	out := fuse.NewDirEntryList(make([]byte, in.Size), in.Offset)
+	wantStatus(t, fuse.OK, f.ReadDirPlus(nil, in, out))
+	if out.Offset <= in.Offset || out.Offset >= entries {
+		t.Fatalf("the reply ends at offset %d, want the end of the first page", out.Offset)
+	}
+
+	in.Offset = out.Offset
+	out = fuse.NewDirEntryList(make([]byte, in.Size), in.Offset)
+	wantStatus(t, fuse.Status(syscall.ESTALE), f.ReadDirPlus(nil, in, out))
+}
+
 // openDir opens a directory in the root, and returns the request for its entries after "..".
 func (f *testFS) openDir(t *testing.T, name string) *fuse.ReadIn {
 	var entry fuse.EntryOut

@@ -108,9 +108,12 @@ func (fs *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntry
 	})
 }
 
-// list passes entries to add, from the request's offset until add returns false or none are left.
-// An entry's Off is the offset of the next one.
-func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.FileStatus) bool) fuse.Status {
+// addEntry adds an entry to a reply, and reports whether it fits. The entry's Off is the offset of
+// the next one. The status is nil for "." and "..".
+type addEntry func(*dirHandle, fuse.DirEntry, *dfs.FileStatus) bool
+
+// list fills a reply with the entries from the request's offset on.
+func (fs *FS) list(in *fuse.ReadIn, add addEntry) fuse.Status {
 	d, ok := fs.Handles.Get(in.Fh).(*dirHandle)
 	if !ok {
 		return fuse.EBADF
@@ -134,16 +137,27 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 	d.replied = append(d.replied[:0], d.closestPosition(offset-dotEntries))
 	defer fs.Handles.Update(d, nil)
 
+	err := fs.addEntries(d, add)
+	if len(d.replied) > 1 {
+		// An error would discard the reply, and the kernel would never forget the nodes in it. The
+		// next request restarts the listing, and reports the error if it persists.
+		return fuse.OK
+	}
+	return fs.Errno(err)
+}
+
+// addEntries passes the next entries of d to add, until add returns false or none are left.
+func (fs *FS) addEntries(d *dirHandle, add addEntry) error {
 	for {
 		s, err := d.take()
 		switch {
 		case err != nil:
-			return fs.Errno(err)
+			return err
 		case s == nil: // The end, too, must be that of the directory's own dataset snapshot.
-			return fs.Errno(fs.checkSnapshot(d.client, d.node))
+			return fs.checkSnapshot(d.client, d.node)
 		case leavesSnapshot(d.node, s):
 			d.close()
-			return fs.Errno(ErrReplaced(s.Path))
+			return ErrReplaced(s.Path)
 		}
 
 		if !fs.profile.Visible(s) {
@@ -155,7 +169,7 @@ func (fs *FS) list(in *fuse.ReadIn, add func(*dirHandle, fuse.DirEntry, *dfs.Fil
 		}
 		if !add(d, e, s) {
 			d.pending = s
-			return fuse.OK
+			return nil
 		}
 		d.replied = append(d.replied, position{d.consumed, s.Name})
 	}
