@@ -141,3 +141,23 @@ func testCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
 	op.GetRemove().Force = true
 	r.must(op)
 }
+
+// TestEmptyCacheOnlyFileIsKept checks that a name which the store lacks is not dropped silently,
+// even if its file has no data.
+func TestEmptyCacheOnlyFileIsKept(t *testing.T) { testenv.Virtual(t, testEmptyCacheOnlyFileIsKept) }
+
+func testEmptyCacheOnlyFileIsKept(t *testing.T) {
+	r := newMountedRig(t)
+	create := opCreate("/m/_SUCCESS", dfs.WriteMustCache)
+	create.GetCreateFile().Empty = true
+	r.must(create)
+
+	forget := opRemove("/m/_SUCCESS", false)
+	forget.GetRemove().CacheOnly = true
+	for _, op := range []*proto.Operation{forget, opUnmount("/m")} {
+		if _, err := r.do(op); !dfs.IsKind(err, dfs.Conflict) {
+			t.Errorf("%v: %v, want Conflict", op, err)
+		}
+		r.must(opStat("/m/_SUCCESS"))
+	}
+}

@@ -131,8 +131,8 @@ func (f *File) removeIfUnwritten() {
 		}
 	}
 
-	err = f.env.Client.Remove(ctx, string(s.Path), client.RemoveOptions{CacheOnly: true, Only: o.emptied})
-	if err != nil {
+	discard := client.RemoveOptions{CacheOnly: true, Force: true, Only: o.emptied}
+	if err := f.env.Client.Remove(ctx, string(s.Path), discard); err != nil {
 		f.update(func() { f.withdrawn = false })
 		f.env.Log.Warn("cannot remove the empty file that a failed write has left", "file", s.Path, "error", err)
 	}

@@ -191,7 +191,7 @@ func isFile(e oracle.Entry) bool { return !e.Dir && e.Symlink == "" }
 func (s *script) newEntry(p dfs.Path, t dfs.WriteType) oracle.Entry {
 	e := oracle.Entry{Content: s.NewFile(p, 100).Content, WriteType: t}
 	switch n := s.Rand.IntN(100); {
-	case n < 10 && e.IsStored(): // An unmount drops empty files that the store lacks.
+	case n < 10:
 		e.Size = 0
 	case n < 30:
 		e.Size += s.Rand.Int64N(1000)

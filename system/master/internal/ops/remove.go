@@ -126,12 +126,12 @@ func removeLocked(
 	return c.reply(ctx, string(p))(c.Evaluator.Remove(ctx, r, p, op, c.Blocks.FreeFile))
 }
 
-// checkPersisted returns Conflict if a file at or below p has data that its under store lacks. The
-// error names the flag that skips the check.
+// checkPersisted returns Conflict if a file at or below p has a version that its under store lacks,
+// even an empty one. The error names the flag that skips the check.
 func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path, flag string) error {
 	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Unpersisted > 0 }}
 	return c.WalkPart(ctx, p, w, func(at dfs.Path, n *inodestore.Inode) error {
-		if n.IsDir() || n.Length == 0 || n.Persist == dfs.Persisted {
+		if n.IsDir() || n.Version == 0 || n.Persist == dfs.Persisted {
 			return nil
 		}
 		return dfs.Errorf(dfs.Conflict, op, string(p),
