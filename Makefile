@@ -342,12 +342,13 @@ LOOPBACK_ONLY = isolated() { \
   then unshare -n sh -c 'ip link set lo up && exec "$$@"' sh "$$@"; else "$$@"; fi; }; isolated
 
 results: build ## Remake the main suite in results/, or ONLY=NAME. Takes over an hour, and needs root; see QUICK=1 and TRACES=DIR.
-	$(call for,main long alluxio anomalies mounts namespace broadcast,$(MAKE) peers)
+	$(call for,main long alluxio anomalies dlio mounts namespace broadcast,$(MAKE) peers)
 	-$(call for,main anomalies faults,$(WITH_MINIO) true)
 	-$(call for,long applications,$(INSTALL)/sdk $(BIN)/sdk spark)
+	-$(call for,long dlio,$(INSTALL)/dlio $(BIN)/dlio)
 	-$(call for,long mutants,rm -f $(BIN)/mutants.json && $(MAKE) mutants)
 	$(LOOPBACK_ONLY) env $(MINIO_ENV) FOREBAY_ALLUXIO=$(BIN)/alluxio FOREBAY_SDKS=$(BIN)/sdk \
-	  FOREBAY_TRACES="$(TRACES)" $(call for,long applications,$$($(INSTALL)/ml $(BIN)/ml)) \
+	  FOREBAY_DLIO=$(BIN)/dlio FOREBAY_TRACES="$(TRACES)" $(call for,long applications,$$($(INSTALL)/ml $(BIN)/ml)) \
 	  $(LAB) bench run --out $(RESULTS) $(if $(QUICK),--quick) $(SELECTED)
 
 peers: ## Install rclone, s3fs and Alluxio. A peer that cannot be installed is shown as missing.

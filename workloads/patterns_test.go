@@ -72,7 +72,6 @@ func TestFileSizes(t *testing.T) {
 	for name, cdf := range map[string]func(float64) float64{
 		"tf-small-files":   imageNet.CDF,
 		"mlperf-unet3d":    func(x float64) float64 { return (unet.CDF(x) - unet.CDF(0)) / (1 - unet.CDF(0)) },
-		"mlperf-cosmoflow": distuv.Normal{Mu: 2828486, Sigma: 71311}.CDF,
 	} {
 		var sizes []float64
 		for f := range load(t, name, "files=20000", "scale=1").DataSet() {

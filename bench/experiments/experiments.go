@@ -61,8 +61,8 @@ func define[S any](
 // All returns the experiments in the order of the gallery.
 func All() []Experiment {
 	return []Experiment{
-		imageNetScale(), training(), applications(), mountPeers(), traces(), datasetSnapshots(), modelBroadcast(),
-		alluxioPeer(), anomalies(), guarantees(), largeNamespace(), scaling(), overloadedMasters(),
+		imageNetScale(), dlioBenchmark(), training(), applications(), mountPeers(), traces(), datasetSnapshots(),
+		modelBroadcast(), alluxioPeer(), anomalies(), guarantees(), largeNamespace(), scaling(), overloadedMasters(),
 		faults(), simulatorFidelity(), mutants(), soakTest(),
 	}
 }

@@ -77,7 +77,7 @@ func runMounts(ctx context.Context, e *env, s mountsScenario) (err error) {
 
 	var trials mountTrials
 	dataBytes := int64(s.SmallFiles)*imageBytes + largeFileThreads*int64(s.LargeSize)
-	for _, system := range r.systems() {
+	for _, system := range e.mountSystems() {
 		var warm *testbed.Instance
 		if system.Kind == testbed.FUSE {
 			warm, err = e.startFull(ctx, system, 2*dataBytes)
@@ -94,13 +94,16 @@ func runMounts(ctx context.Context, e *env, s mountsScenario) (err error) {
 	return r.runTrials(ctx, trials, s.Runs)
 }
 
-// systems returns the mounts that are installed.
-func (r *mountsRun) systems() (present []testbed.System) {
+// rcloneWithoutCache makes rclone upload a file before close returns, as the other mounts do.
+var rcloneWithoutCache = []string{"--vfs-cache-mode", "off"}
+
+// mountSystems returns the mounts that are installed.
+func (e *env) mountSystems() (present []testbed.System) {
 	rclone := testbed.Of(testbed.Rclone) // Its documentation suggests these flags for S3.
 	rclone.RcloneFlags = []string{"--vfs-read-chunk-streams", "16", "--vfs-read-chunk-size", "4M"}
 	for _, s := range []testbed.System{testbed.Of(testbed.FUSE), rclone, testbed.Of(testbed.S3FS)} {
-		if why := r.bed.Available(s); why != nil {
-			r.result.Missing(s.Name, why)
+		if why := e.bed.Available(s); why != nil {
+			e.result.Missing(s.Name, why)
 		} else {
 			present = append(present, s)
 		}
@@ -147,8 +150,7 @@ func (r *mountsRun) runTrials(ctx context.Context, t mountTrials, runs int) erro
 func (r *mountsRun) writes(system testbed.System, set fileSet) sampler {
 	const maxFiles = 128 // A slow mount must not take much longer than harness.MinPhase.
 
-	// With its disk cache, rclone uploads a file only after close has returned.
-	system.RcloneFlags = []string{"--vfs-cache-mode", "off"}
+	system.RcloneFlags = rcloneWithoutCache
 	return func(ctx context.Context) (tally, error) {
 		r.written++
 		dir := fmt.Sprint("written-", r.written)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/cgroup"
 	"github.com/forebay/forebay/bench/internal/overload"
 	"github.com/forebay/forebay/bench/metastability"
 	"github.com/forebay/forebay/bench/plot"
@@ -67,7 +68,7 @@ func runOverload(ctx context.Context, e *env, s overloadScenario) error {
 	err := harness.Repeat(ctx, s.Runs, false, func(run int) error {
 		return overload.Run(ctx, e.Binary, s.Config, e.result, run)
 	})
-	if errors.Is(err, overload.ErrNoCgroup) {
+	if errors.Is(err, cgroup.ErrUnavailable) {
 		e.result.Missing(overload.System, err)
 	} else if err != nil {
 		return err

@@ -111,3 +111,14 @@ func DropCaches() error {
 	}
 	return nil
 }
+
+// DiskReadBytes returns the bytes that this machine has read from its disks since it was started,
+// or 0 if they are unknown.
+func DiskReadBytes() int64 {
+	text, _ := os.ReadFile("/proc/vmstat")
+	_, rest, _ := strings.Cut(string(text), "\npgpgin ")
+
+	var kib int64
+	_, _ = fmt.Sscan(rest, &kib)
+	return kib << 10
+}

@@ -34,7 +34,7 @@ var small = map[string]string{
 	"mdtest-hard":          "files=12",
 	"zipf":                 "scale=0.02",
 	"mixed":                "scale=0.04 rate=2000 mix.scan=5",
-	"mlperf-cosmoflow":     "scale=0.00001",
+	"mlperf-retinanet":     "scale=0.00005",
 	"mlperf-resnet50":      "scale=0.003 samplesPerFile=10",
 	"mlperf-unet3d":        "scale=0.05 sampleSize=1MB sampleStddev=400KB stepTime=1ms",
 	"model-load":           "shardSize=1MB tensorSize=300KB",

@@ -1,5 +1,5 @@
 // Package ml holds training scripts for the real PyTorch and TensorFlow. The experiment
-// "frameworks" runs them to check that the generators' results carry over to real input pipelines.
+// "applications" runs them to check that the generators' results carry over to real input pipelines.
 package ml
 
 import "embed"

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/forebay/forebay/bench/harness"
+	"github.com/forebay/forebay/bench/internal/cgroup"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -87,7 +88,7 @@ func Run(ctx context.Context, binary string, cfg Config, result *harness.Result,
 		return err
 	}
 	for _, master := range b.cluster.Nodes("master") {
-		dir, err := limitCPU(master.PID(), cfg.Cores)
+		dir, err := cgroup.LimitCPU(master.PID(), cfg.Cores)
 		if err != nil {
 			return err
 		}
