@@ -58,7 +58,7 @@ func (ix *memIndex) resizePolicy(sh *share, tierIndex int) {
 }
 
 // victim removes the next block to evict from a tier and returns it, if any. This is the rule of
-// eviction, which docs/guide/caching.md repeats for users.
+// eviction, which docs/reference/caching.md repeats for users.
 //
 // Pins and shares constrain it. A block that is pinned, unpersisted or being read is not evictable.
 // The caller passes the shares that may lose a block, the one furthest above its guarantee first.

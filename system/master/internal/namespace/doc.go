@@ -60,6 +60,6 @@
 //
 // During a rolling upgrade, masters of two builds share one journal. To log something that an older
 // build would misread, add a Version and make it LatestVersion, call RequireVersion before writing
-// the new form, and add the version to the table in docs/guide/operations.md. Keep reading the old
+// the new form, and add the version to the table in docs/compatibility.md. Keep reading the old
 // form, because an upgrade rewrites nothing.
 package namespace
