@@ -133,8 +133,9 @@ type phase struct {
 	step    func(ctx context.Context, i int) error
 }
 
-// measure runs a phase, and returns its rate, resources and requests to the store. A step that
-// fails is repeated and counted in the metric retries, but wrong data ends the phase.
+// measure runs a phase, and returns its rate, the latency of its steps, its resources and its
+// requests to the store. A step that fails is repeated and counted in the metric retries, but wrong
+// data ends the phase. A step's latency includes all of its attempts.
 func (r *computedRun) measure(ctx context.Context, in *testbed.Instance, p phase) (harness.Metrics, error) {
 	before, err := r.store.Counts()
 	if err != nil {
@@ -154,10 +155,14 @@ func (r *computedRun) measure(ctx context.Context, in *testbed.Instance, p phase
 	defer watcher.Wait()
 	defer cancel(nil)
 
+	var latencies harness.Latencies
 	m, err := harness.Time("files", processes, func() (int64, error) {
 		err := workloads.Parallel(ctx, host.NewReal(), p.threads, p.steps, func(ctx context.Context, i int) error {
-			defer done.Add(1)
-			return r.retry(ctx, p, i, &retries)
+			began := time.Now()
+			err := r.retry(ctx, p, i, &retries)
+			latencies.Record(time.Since(began))
+			done.Add(1)
+			return err
 		})
 		return int64(p.files), err
 	})
@@ -165,6 +170,7 @@ func (r *computedRun) measure(ctx context.Context, in *testbed.Instance, p phase
 		return nil, fmt.Errorf("%s: %w; see %s", p.label, cmp.Or(context.Cause(ctx), err), r.diagnostics)
 	}
 
+	latencies.AddTo(m)
 	m["retries"] = float64(retries.Load())
 	return m, r.addRequests(m, before)
 }

@@ -30,6 +30,12 @@ func TestComputedRuns(t *testing.T) {
 				t.Fatal(err)
 			}
 
+			for _, s := range r.Samples {
+				if strings.HasSuffix(s.Metric, "_per_s") && len(r.Values(s.Point, "p99_ms")) == 0 {
+					t.Errorf("%v has %s, but no latency", s.Point, s.Metric)
+				}
+			}
+
 			r.Manifest.Standard = true
 			if _, err := x.readme(r, nil); err != nil {
 				t.Error(err)

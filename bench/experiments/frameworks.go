@@ -54,6 +54,8 @@ var interpreters = map[string]string{"PyTorch": "FOREBAY_TORCH", "TensorFlow": "
 // epochReport is the JSON that a training script prints after one epoch.
 type epochReport struct {
 	Seconds float64 `json:"seconds"`
+	// Steps has the nanoseconds of each batch, including the wait for its data.
+	Steps []time.Duration `json:"steps"`
 	epochOutcome
 }
 
@@ -216,5 +218,5 @@ func (t *trainer) epoch(ctx context.Context, j trainingJob, n int) (tally, error
 	}
 
 	t.expected[key] = got.epochOutcome
-	return tally{items: float64(got.Samples), seconds: got.Seconds}, nil
+	return tally{items: float64(got.Samples), seconds: got.Seconds, latencies: got.Steps}, nil
 }

@@ -62,9 +62,12 @@ func runMounts(ctx context.Context, e *env, s mountsScenario) (err error) {
 	}
 
 	r := &mountsRun{env: e, rng: rand.New(rand.NewPCG(1, 0)), sets: map[string]fileSet{
-		"small": {numberedFiles("small", s.SmallFiles), imageBytes, smallFileThreads},
-		"large": {numberedFiles("large", largeFileThreads), int64(s.LargeSize), largeFileThreads},
+		"small": {names: numberedFiles("small", s.SmallFiles), fileBytes: imageBytes, threads: smallFileThreads},
+		"large": {
+			names: numberedFiles("large", largeFileThreads), fileBytes: int64(s.LargeSize), threads: largeFileThreads,
+		},
 	}}
+
 	r.bucket, err = e.bed.Start(ctx, testbed.Of(testbed.Direct), nil)
 	if err != nil {
 		return err

@@ -20,6 +20,7 @@ import (
 type tally struct {
 	items, bytes, seconds float64
 	requests, storeBytes  float64
+	latencies             []time.Duration // of the files, training steps or queries of one pass
 }
 
 // pass does a bounded amount of work on a system, such as one epoch.
@@ -69,10 +70,11 @@ func (e *env) afterDrop(in *testbed.Instance, p pass) sampler {
 }
 
 // timedTrial returns a trial that repeats passes until they add up to harness.MinPhase, and records
-// their rate as UNIT_per_s. A quick run makes one pass.
+// their rate as UNIT_per_s, with their latencies. A quick run makes one pass.
 func (e *env) timedTrial(ctx context.Context, at harness.Point, unit string, next sampler) func(run int) error {
 	return func(run int) error {
 		var sum tally
+		var latencies harness.Latencies
 		passes := 0.0
 		for passes == 0 || (!e.Quick && sum.seconds < harness.MinPhase.Seconds()) {
 			t, err := next(ctx)
@@ -86,6 +88,7 @@ func (e *env) timedTrial(ctx context.Context, at harness.Point, unit string, nex
 			sum.seconds += t.seconds
 			sum.requests += t.requests
 			sum.storeBytes += t.storeBytes
+			latencies.Record(t.latencies...)
 		}
 
 		m := harness.Metrics{
@@ -95,6 +98,8 @@ func (e *env) timedTrial(ctx context.Context, at harness.Point, unit string, nex
 		if sum.bytes > 0 {
 			m["mb_per_s"] = sum.bytes / 1e6 / sum.seconds
 		}
+
+		latencies.AddTo(m)
 		e.result.Add(at, run, m)
 		return nil
 	}
@@ -129,6 +134,8 @@ type fileSet struct {
 	names     []string
 	fileBytes int64
 	threads   int
+	// consume, if not nil, is called after each file. Its time is not part of the file's latency.
+	consume func(context.Context) error
 }
 
 // shuffled returns the same files in a new order.
@@ -143,13 +150,22 @@ func (s fileSet) shuffled(rng *rand.Rand) fileSet {
 
 // each calls do for all files, in order and in parallel.
 func (s fileSet) each(ctx context.Context, do func(ctx context.Context, name string) error) (tally, error) {
+	latencies := make([]time.Duration, len(s.names))
 	began := time.Now()
 	err := workloads.Parallel(ctx, host.NewReal(), s.threads, len(s.names), func(ctx context.Context, i int) error {
-		return do(ctx, s.names[i])
+		began := time.Now()
+		err := do(ctx, s.names[i])
+		latencies[i] = time.Since(began)
+		if err != nil || s.consume == nil {
+			return err
+		}
+		return s.consume(ctx)
 	})
 
 	files := float64(len(s.names))
-	return tally{items: files, bytes: files * float64(s.fileBytes), seconds: time.Since(began).Seconds()}, err
+	return tally{
+		items: files, bytes: files * float64(s.fileBytes), seconds: time.Since(began).Seconds(), latencies: latencies,
+	}, err
 }
 
 // write is a pass that writes all files.

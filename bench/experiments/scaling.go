@@ -62,7 +62,8 @@ func scalingFigures(r *harness.Result) []plot.Figure {
 			Y: "operations per second", Series: append(r.Series("simulated", "operations_per_s"), offered),
 		},
 		bars("real-clients", "Real clients at full speed, on one real master",
-			real("operations per second", "operations_per_s"), real("peak memory of the master (MB)", "rss_mb.master")),
+			real("operations per second", "operations_per_s"), real("median latency (ms)", "p50_ms"),
+			real("99th percentile latency (ms)", "p99_ms"), real("peak memory of the master (MB)", "rss_mb.master")),
 	}
 }
 
@@ -150,7 +151,7 @@ func (s scalingScenario) simulated(ctx context.Context, e *env, n, seed int) err
 		"requested_per_s":      sc.Rate * float64(sc.Clients),
 		"failed_or_unfinished": all["failed_operations"] + all["unfinished_operations"],
 	}
-	for _, name := range []string{"operations_per_s", "master_cores", "p50_ms", "failed_operations", "duration_s"} {
+	for _, name := range []string{"operations_per_s", "master_cores", "p50_ms", "p99_ms", "failed_operations"} {
 		m[name] = all[name]
 	}
 

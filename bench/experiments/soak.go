@@ -57,8 +57,10 @@ func recordSoak(r *harness.Result, report *soak.Report, duration time.Duration) 
 		add("operations", name, counts(n))
 	}
 
-	add("operations", "all", counts(total))
-	add("operations", "all", harness.Metrics{"changes_per_s": float64(total.Changes) / duration.Seconds()})
+	all := counts(total)
+	all["changes_per_s"] = float64(total.Changes) / duration.Seconds()
+	report.ChangeLatencies.AddTo(all)
+	add("operations", "all", all)
 	add("operations", "under store", harness.Metrics{"reads": float64(report.StoreChecks)})
 
 	for kind, n := range sorted(report.Kills) {

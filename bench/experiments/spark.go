@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"time"
 
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/remotestore"
@@ -162,6 +163,9 @@ func (s *sparkSession) query(url string) (tally, error) {
 		}
 		s.answers[step.Name] = step.Answer
 		t.seconds += step.Seconds
+		if step.Name != "open" { // That step is not a query.
+			t.latencies = append(t.latencies, time.Duration(step.Seconds*float64(time.Second)))
+		}
 	}
 	return t, nil
 }

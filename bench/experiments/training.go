@@ -128,16 +128,12 @@ func (r trainingRun) rateTrials(ctx context.Context, warm *testbed.Instance) (tr
 // epoch returns a pass that feeds all images to an accelerator, each time in a new order.
 func (r trainingRun) epoch(readers int) pass {
 	return func(ctx context.Context, in *testbed.Instance) (tally, error) {
+		var a accelerator
 		images := r.images.shuffled(r.rng)
 		images.threads = readers
+		images.consume = func(ctx context.Context) error { return sleepUntil(ctx, a.enqueue()) }
 
-		var a accelerator
-		t, err := images.each(ctx, func(ctx context.Context, name string) error {
-			if err := images.readFile(ctx, in.Target, name); err != nil {
-				return err
-			}
-			return sleepUntil(ctx, a.enqueue())
-		})
+		t, err := images.read(ctx, in)
 		t.seconds += max(time.Until(a.busyUntil), 0).Seconds()
 		return t, err
 	}

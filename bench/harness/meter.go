@@ -5,11 +5,13 @@ import (
 	"math"
 	"os"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
 
 	"github.com/forebay/forebay/system/node/testcluster"
+	"github.com/forebay/forebay/workloads"
 )
 
 // Processes maps names, such as "worker", to the IDs of the processes with that role.
@@ -99,6 +101,36 @@ func (m Metrics) AddLatency(h *hdrhistogram.Histogram) {
 		for name, percent := range map[string]float64{"p50_ms": 50, "p99_ms": 99, "max_ms": 100} {
 			m[name] = float64(h.ValueAtPercentile(percent)) / 1e6
 		}
+	}
+}
+
+// Latencies is a histogram of durations, of a fixed size. It is safe for concurrent use, and its
+// zero value is empty.
+type Latencies struct {
+	mu        sync.Mutex
+	histogram *hdrhistogram.Histogram
+}
+
+// Record adds the latencies of some operations.
+func (l *Latencies) Record(latencies ...time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.histogram == nil {
+		l.histogram = workloads.NewHistogram()
+	}
+	for _, d := range latencies {
+		_ = l.histogram.RecordValue(int64(d)) // The histogram covers an hour.
+	}
+}
+
+// AddTo adds the metrics of [Metrics.AddLatency] to m.
+func (l *Latencies) AddTo(m Metrics) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+
+	if l.histogram != nil {
+		m.AddLatency(l.histogram)
 	}
 }
 

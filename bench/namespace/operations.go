@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"os/exec"
 	"path"
@@ -14,7 +13,6 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/workloads"
 )
 
 // The kinds of Op.
@@ -153,27 +151,18 @@ func (run Runner) Measure(ctx context.Context, p Phase, processes harness.Proces
 		return nil, fmt.Errorf("%s: %w", p.Name, err)
 	}
 
-	m := summarize(latencies)
+	m := harness.Metrics{"operations_per_s": float64(len(p.Ops)) / wall.Seconds()}
 	stop(m)
 
-	m["operations_per_s"] = float64(len(p.Ops)) / wall.Seconds()
+	var histogram harness.Latencies
+	histogram.Record(latencies...)
+	histogram.AddTo(m)
 	for _, op := range p.Ops {
 		if op.Kind == List {
 			m["entries_per_s"] += float64(op.Size) / wall.Seconds()
 		}
 	}
 	return m, nil
-}
-
-// summarize returns the quantiles of latencies.
-func summarize(latencies []time.Duration) harness.Metrics {
-	m := harness.Metrics{}
-	h := workloads.NewHistogram()
-	for _, d := range latencies {
-		_ = h.RecordValue(int64(d)) // The histogram covers an hour.
-	}
-	m.AddLatency(h)
-	return m
 }
 
 // DiskUsageTime returns how long the command "forebay fs du /" takes, including its start.
@@ -241,10 +230,10 @@ func (c *Cluster) Crowd(ctx context.Context, t *Tree, clients int, pause time.Du
 	}
 
 	files := t.Sample(clients, 1<<59)
-	latencies := make([]time.Duration, steps*clients)
+	var latencies harness.Latencies
 	began := time.Now()
 	m, err := harness.Time("operations", harness.ProcessesOf(c.Cluster), func() (int64, error) {
-		return int64(len(latencies)), parallel(ctx, clients, clients, func(ctx context.Context, i int) error {
+		return int64(steps * clients), parallel(ctx, clients, clients, func(ctx context.Context, i int) error {
 			own, name := all[connections+i], fmt.Sprint(files[i].Name, ".", i)
 			for step, do := range [steps]func() error{
 				func() error { _, err := own.CreateEmpty(ctx, name); return err },
@@ -255,13 +244,13 @@ func (c *Cluster) Crowd(ctx context.Context, t *Tree, clients int, pause time.Du
 				if err := errors.Join(host.NewReal().Sleep(ctx, time.Until(due)), do()); err != nil {
 					return err
 				}
-				latencies[steps*i+step] = time.Since(due)
+				latencies.Record(time.Since(due))
 			}
 			return nil
 		})
 	})
 	if err == nil {
-		maps.Copy(m, summarize(latencies))
+		latencies.AddTo(m)
 		m["clients"] = float64(clients)
 	}
 	return m, err

@@ -46,6 +46,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/internal/killloop"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/node/testcluster"
@@ -71,6 +72,8 @@ type Report struct {
 	Dir        string
 	Interfaces map[string]Counts
 	Kills      map[string]int // by kind of process
+	// ChangeLatencies has the durations of the acknowledged changes of all interfaces.
+	ChangeLatencies harness.Latencies
 	// StoreChecks counts the comparisons with the under store.
 	StoreChecks int
 	// NoFUSE is the reason why the run had no FUSE mounts, or nil.

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"time"
 )
 
 // version identifies the content of a file. The zero value stands for a file that does not exist.
@@ -206,7 +207,9 @@ func (w *writer) apply(ctx context.Context, c change) error {
 	}
 
 	limited, cancel := context.WithTimeout(ctx, opTimeout)
+	began := time.Now()
 	err := c.do(limited)
+	took := time.Since(began)
 	cancel()
 
 	for i, f := range c.files {
@@ -219,6 +222,8 @@ func (w *writer) apply(ctx context.Context, c change) error {
 	}
 
 	w.count(c.via, func(n *Counts) { n.Changes++ })
+	w.run.report.ChangeLatencies.Record(took)
+
 	for i, f := range c.files {
 		w.run.liveBytes.Add(int64(c.result[i].size - f.holds.size))
 		f.holds = c.result[i]

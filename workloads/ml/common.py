@@ -37,12 +37,14 @@ class Epoch:
     """Collects the statistics of one epoch on an emulated accelerator.
 
     Each sample takes at least `step` seconds. Time spent waiting for data between batches is time in
-    which a real accelerator would be idle.
+    which a real accelerator would be idle. The report has the nanoseconds from the end of each batch
+    to the end of the next as "steps".
     """
 
     def __init__(self, step):
         self.step, self.samples, self.digest, self.loss = step, 0, 0, 0.0
         self.busy, self.start, self.cpu = 0.0, time.perf_counter(), sum(os.times()[:4])
+        self.steps, self.last = [], time.perf_counter_ns()
 
     def train(self, samples, digest, work):
         """Trains on one batch by calling work(), which returns the sum of the samples' losses."""
@@ -54,11 +56,14 @@ class Epoch:
         self.busy += time.perf_counter() - begin
         self.samples += samples
         self.digest = (self.digest + digest) % (1 << 64)
+        now = time.perf_counter_ns()
+        self.steps.append(now - self.last)
+        self.last = now
 
     def report(self):
         seconds = time.perf_counter() - self.start
         print(json.dumps({"samples": self.samples, "seconds": seconds, "cpu": sum(os.times()[:4]) - self.cpu, "busy": self.busy,
-                          "digest": f"{self.digest:016x}", "loss": repr(self.loss / max(self.samples, 1))}), flush=True)
+                          "steps": self.steps, "digest": f"{self.digest:016x}", "loss": repr(self.loss / max(self.samples, 1))}), flush=True)
 
 
 def digest(data):
