@@ -78,7 +78,8 @@ type namespaceRun struct {
 func runNamespace(ctx context.Context, e *env, s namespaceScenario) error {
 	self, err := os.Executable() // forebay-lab runs the on-heap master.
 	if err == nil {
-		err = namespace.CheckSpace(os.TempDir(), int64(slices.Max(s.Files)))
+		need := namespace.DiskNeeded(int64(slices.Max(s.Files)))
+		err = harness.CheckSpace(os.TempDir(), need, "choose a larger disk with --temp-dir")
 	}
 
 	r := &namespaceRun{e, s}

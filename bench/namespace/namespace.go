@@ -37,7 +37,7 @@ const Root = "/data"
 
 // The disk space that a master needs, with a margin: for each file, and for its journal.
 const (
-	diskBytesPerFile = 24
+	diskBytesPerFile = 38
 	journalBytes     = 1 << 30
 )
 

@@ -33,7 +33,7 @@ func namespaceBuildCommand() *cobra.Command {
 a real bucket. The names, sizes, times and owners imitate common data sets, and depend only on --files.
 Then compare a random sample with the generator, and print the speed, disk space and memory.
 
-The command first checks that the disk has room, about 24 bytes per file. If it is interrupted, run it
+The command first checks that the disk has room, about 38 bytes per file. If it is interrupted, run it
 again to continue. It stops the servers at the end and keeps their state, with the files at /data.`,
 		Example: `  forebay-lab namespace build --files 1e6 --dir /tmp/million
   forebay-lab namespace build --files 1e9 --dir /ssd/billion`,

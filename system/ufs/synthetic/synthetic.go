@@ -5,7 +5,8 @@
 //	synthetic://1000000/flat    a million files in one directory
 //
 // The tree depends only on the URI. It mixes five common layouts, with varied names, sizes, times
-// and owners; see styles. Files contain zeros.
+// and owners; see styles. Files contain zeros. Their fingerprints look like the ETags of S3, but
+// are not hashes of that content.
 package synthetic
 
 import (

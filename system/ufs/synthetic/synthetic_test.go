@@ -1,6 +1,7 @@
 package synthetic
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -48,6 +49,27 @@ func testViewsAgree(t *testing.T) {
 
 		if _, err := s.Stat(t.Context(), files[0]+"x"); !dfs.IsKind(err, dfs.NotFound) {
 			t.Errorf("%s: a missing file: %v", spec, err)
+		}
+	}
+}
+
+// TestETags checks that the fingerprints have the form and the randomness of those of a bucket.
+func TestETags(t *testing.T) {
+	s, _ := Open("1000000")
+	form := regexp.MustCompile(`^([0-9a-f]{16})([0-9a-f]{16})(-[1-9][0-9]*)?$`)
+	seen := map[string]bool{}
+	for i := int64(0); i < s.Files(); i += 499 {
+		e := s.File(i)
+		parts := form.FindStringSubmatch(e.Fingerprint)
+		if parts == nil || (parts[3] != "") != (e.Size >= partBytes) {
+			t.Fatalf("a file of %d bytes has the ETag %q", e.Size, e.Fingerprint)
+		}
+
+		for _, half := range parts[1:3] {
+			if seen[half] {
+				t.Fatalf("the ETag %q repeats 64 bits of an earlier one", e.Fingerprint)
+			}
+			seen[half] = true
 		}
 	}
 }

@@ -191,11 +191,27 @@ func (d *directory) entry() ufs.Entry {
 func (d *directory) file(i int64) ufs.Entry {
 	var buf [128]byte
 	path := string(d.style.file(append(buf[:0], d.key...), d, i))
+	size := 1 + int64(d.style.medianBytes*d.logNormal(i))
 	return ufs.Entry{
-		Name: path, Size: 1 + int64(d.style.medianBytes*d.logNormal(i)), Mode: 0o644, Owner: d.owner, Group: "research",
+		Name: path, Size: size, Mode: 0o644, Owner: d.owner, Group: "research",
 		ModTime:     time.Unix(firstSecond+int64(d.seed%spanSeconds+d.random(i, 3)%3600), 0),
-		Fingerprint: ufs.Digest(path),
+		Fingerprint: d.etag(i, size),
 	}
+}
+
+// partBytes is the size of the parts in which the AWS CLI uploads a large file.
+const partBytes = 8 << 20
+
+// etag returns an ETag for the i-th file of a leaf, in the form that S3 gives it. Like an MD5 hash,
+// it has 128 bits that cannot be compressed. A multipart upload adds the number of its parts.
+func (d *directory) etag(i, size int64) string {
+	var buf [40]byte
+	b := pad(buf[:0], d.random(i, 6), 16, 16)
+	b = pad(b, d.random(i, 7), 16, 16)
+	if size >= partBytes {
+		b = strconv.AppendInt(append(b, '-'), (size+partBytes-1)/partBytes, 10)
+	}
+	return string(b)
 }
 
 // fileAfter returns the index of the first file of a leaf whose path is greater than key.
