@@ -58,13 +58,8 @@ func namespaceFigures(r *harness.Result) []plot.Figure {
 	return []plot.Figure{
 		curve("memory", "Peak memory of the master", "resident memory (MB)", "build", "rss_mb.master"),
 		curve("disk", "Disk space of the master, with its journal", "bytes per file", "build", "disk_bytes_per_file"),
-		curve("build", "Building the namespace", "files per second", "build", "files_per_s"),
-		curve("hot-stat", "Stat of 1,000 hot files", "operations per second", "hot stat", "operations_per_s"),
 		curve("cold-stat", "Stat of random files", "operations per second", "cold stat", "operations_per_s"),
 		curve("cold-stat-latency", "Stat of random files, on 32 threads", "99th percentile latency (ms)", "cold stat",
-			"p99_ms"),
-		curve("create", "Creating empty files", "operations per second", "create", "operations_per_s"),
-		curve("create-latency", "Creating empty files, on 32 threads", "99th percentile latency (ms)", "create",
 			"p99_ms"),
 	}
 }
@@ -144,15 +139,14 @@ func (r *namespaceRun) operations(
 	ctx context.Context, t *namespace.Tree, system string, runner namespace.Runner, n int, processes harness.Processes,
 ) error {
 	return harness.Repeat(ctx, r.Runs, true, func(run int) error {
-		phases, err := t.Phases(ctx, n, uint64(n+run))
-		for i := 0; i < len(phases) && err == nil; i++ {
-			var m harness.Metrics
-			m, err = runner.Measure(ctx, phases[i], processes)
-			if err == nil {
-				r.result.Quietly(func() { r.add(t, phases[i].Name, system, run, m) })
+		for _, phase := range t.Phases(n, uint64(n+run)) {
+			m, err := runner.Measure(ctx, phase, processes)
+			if err != nil {
+				return err
 			}
+			r.result.Quietly(func() { r.add(t, phase.Name, system, run, m) })
 		}
-		return err
+		return nil
 	})
 }
 
@@ -223,9 +217,6 @@ func (r *namespaceRun) alluxio(ctx context.Context, t *namespace.Tree) (err erro
 		converted := make([]alluxio.Op, len(ops))
 		for i, op := range ops {
 			converted[i] = alluxio.Op{Kind: op.Kind, Path: op.Path}
-			if op.Kind == namespace.List {
-				converted[i].Size = op.Size
-			}
 		}
 		return client.Run(ctx, namespace.Threads, converted)
 	}

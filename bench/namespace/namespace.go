@@ -12,7 +12,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"strings"
+	"slices"
 	"time"
 
 	"github.com/schollz/progressbar/v3"
@@ -136,11 +136,20 @@ func NewTree(files int64, flat bool) (*Tree, error) {
 // namespace.
 func (t *Tree) Sample(n int, seed uint64) []ufs.Entry {
 	rng := rand.New(rand.NewPCG(seed, uint64(t.Files())))
+	numbers := make([]int64, n)
+	for i := range numbers {
+		numbers[i] = rng.Int64N(t.Files())
+	}
+
+	// The store caches few directories, so in a large tree it is far faster in ascending order.
+	slices.Sort(numbers)
 	files := make([]ufs.Entry, n)
-	for i := range files {
-		files[i] = t.File(rng.Int64N(t.Files()))
+	for i, number := range numbers {
+		files[i] = t.File(number)
 		files[i].Name = Root + "/" + files[i].Name
 	}
+
+	rng.Shuffle(n, func(i, j int) { files[i], files[j] = files[j], files[i] })
 	return files
 }
 
@@ -231,7 +240,7 @@ func (c *Cluster) Verify(ctx context.Context, t *Tree, samples int) error {
 	bar := c.progress("verify", int64(samples))
 	defer bar.close()
 
-	const page = 20_000
+	const page = 100_000
 	for done := 0; done < samples && err == nil; done += page {
 		files := t.Sample(min(page, samples-done), uint64(done))
 		err = parallel(ctx, verifyThreads, len(files), func(ctx context.Context, i int) error {
@@ -343,6 +352,3 @@ func (p *progress) close() {
 		_ = p.bar.Clear()
 	}
 }
-
-// storePath returns the path in the synthetic store of a path below Root.
-func storePath(p string) string { return strings.TrimPrefix(p[len(Root):], "/") }

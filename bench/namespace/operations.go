@@ -18,16 +18,12 @@ import (
 // The kinds of Op.
 const (
 	Stat   = "stat"
-	List   = "list"
 	Create = "create"
-	Rename = "rename" // appends renamedSuffix to the name
 	Remove = "remove"
 	Mkdir  = "mkdir" // only for CreateWith
 )
 
-const renamedSuffix = ".old"
-
-// Op is one operation. Size is the expected length for Stat, and number of entries for List.
+// Op is one operation. Size is the expected length for Stat.
 type Op struct {
 	Kind, Path string
 	Size       int64
@@ -60,7 +56,7 @@ func runnerOf(do func(context.Context, Op) (int64, error)) Runner {
 
 // GRPC returns a Runner that uses the Go client, without a metadata cache.
 func (c *Cluster) GRPC() Runner {
-	return runnerOf(func(ctx context.Context, op Op) (size int64, err error) {
+	return runnerOf(func(ctx context.Context, op Op) (_ int64, err error) {
 		switch op.Kind {
 		case Stat:
 			s, err := c.client.Stat(ctx, op.Path)
@@ -68,18 +64,12 @@ func (c *Cluster) GRPC() Runner {
 				return 0, err
 			}
 			return s.Length, nil
-		case List:
-			for _, err = range c.client.List(ctx, op.Path) {
-				size++
-			}
 		case Create:
 			_, err = c.client.CreateEmpty(ctx, op.Path)
-		case Rename:
-			err = c.client.Rename(ctx, op.Path, op.Path+renamedSuffix)
 		case Remove:
 			err = c.client.Remove(ctx, op.Path, client.RemoveOptions{})
 		}
-		return size, err
+		return 0, err
 	})
 }
 
@@ -93,13 +83,8 @@ func FUSE(point string) Runner {
 				return 0, err
 			}
 			return info.Size(), nil
-		case List:
-			entries, err := os.ReadDir(p)
-			return int64(len(entries)), err
 		case Create:
 			return 0, os.WriteFile(p, nil, 0o644)
-		case Rename:
-			return 0, os.Rename(p, p+renamedSuffix)
 		default:
 			return 0, os.Remove(p)
 		}
@@ -112,34 +97,20 @@ type Phase struct {
 	Ops  []Op
 }
 
-// Phases returns the operations of one run on t, about n per phase. They leave the tree unchanged.
+// Phases returns the operations of one run on t, n per phase. They leave the tree unchanged.
 // Each seed selects other files, except for the hot set.
-func (t *Tree) Phases(ctx context.Context, n int, seed uint64) ([]Phase, error) {
-	const hotFiles, entriesPerList = 1000, 100
-	var hot, cold, lists, creates, renames, removes []Op
+func (t *Tree) Phases(n int, seed uint64) []Phase {
+	const hotFiles = 1000
+	var hot, cold, creates, removes []Op
 	hotSet, sample := t.Sample(hotFiles, 1<<63), t.Sample(n+Threads, 1<<62+seed)
 	for i, e := range sample[:n] {
 		hot = append(hot, Op{Stat, hotSet[i%hotFiles].Name, hotSet[i%hotFiles].Size})
 		cold = append(cold, Op{Stat, e.Name, e.Size})
 		name := fmt.Sprintf("%s/new-%d-%d", path.Dir(sample[n+i%Threads].Name), seed, i)
-		creates, renames = append(creates, Op{Kind: Create, Path: name}), append(renames, Op{Kind: Rename, Path: name})
-		removes = append(removes, Op{Kind: Remove, Path: name + renamedSuffix})
+		creates = append(creates, Op{Kind: Create, Path: name})
+		removes = append(removes, Op{Kind: Remove, Path: name})
 	}
-
-	for _, e := range t.Sample(max(n/entriesPerList, 1), 1<<61+seed) {
-		op := Op{Kind: List, Path: path.Dir(e.Name)}
-		for _, err := range t.List(ctx, storePath(op.Path), "") {
-			op.Size++
-			if err != nil {
-				return nil, err
-			}
-		}
-		lists = append(lists, op)
-	}
-
-	return []Phase{
-		{"hot stat", hot}, {"cold stat", cold}, {List, lists}, {Create, creates}, {Rename, renames}, {Remove, removes},
-	}, nil
+	return []Phase{{"hot stat", hot}, {"cold stat", cold}, {Create, creates}, {Remove, removes}}
 }
 
 // Measure runs a phase, and returns its rate and latency quantiles, and the resources that the
@@ -157,11 +128,6 @@ func (run Runner) Measure(ctx context.Context, p Phase, processes harness.Proces
 	var histogram harness.Latencies
 	histogram.Record(latencies...)
 	histogram.AddTo(m)
-	for _, op := range p.Ops {
-		if op.Kind == List {
-			m["entries_per_s"] += float64(op.Size) / wall.Seconds()
-		}
-	}
 	return m, nil
 }
 

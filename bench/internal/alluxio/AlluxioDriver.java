@@ -66,9 +66,6 @@ public final class AlluxioDriver {
       case "stat":
         Driver.expect("length", fs.getStatus(path).getLength(), op.size);
         break;
-      case "rename":
-        fs.rename(path, new AlluxioURI(op.path + ".old"));
-        break;
       case "remove":
         fs.delete(path);
         break;

@@ -19,7 +19,6 @@ const maxFailureBytes = 1 << 20
 //   - "mkdir" creates a directory, whose parent must exist.
 //   - "create" creates and closes an empty MUST_CACHE file, whose parent must exist.
 //   - "stat" checks that the file's length is Size.
-//   - "rename" appends ".old" to the name.
 //   - "remove" removes a file or an empty directory, also from the under store.
 //   - "list" checks that the directory has Size entries.
 //   - "read" reads the whole file with read type CACHE, sequentially in 1 MiB buffers, and checks
