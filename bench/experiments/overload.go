@@ -48,16 +48,45 @@ func overloadFigures(r *harness.Result) (figures []plot.Figure) {
 	if len(r.Points("overload")) > 0 {
 		figures = append(figures, &plot.Lines{
 			Name: "goodput", Title: "Goodput of three real masters with limited CPU",
-			X: "offered load (multiple of the capacity)", Y: "goodput (% of the capacity)", Series: []plot.Series{
-				only(r.Series("overload", "goodput_pct"), overload.System, "all requests"),
-				only(r.Series("overload", "listings_pct"), overload.System, "listings"),
-			},
+			X: "offered load (multiple of a closed loop's rate)", Y: "operations per second",
+			Series: r.Series("overload", "operations_per_s"),
 		})
 	}
 
 	return append(figures,
-		mapOf(r, protected).Figure(protected, "Time to recover, with overload protection (simulated)"),
+		&plot.Lines{
+			Name: protected, Title: "Recovery with and without protection (simulated)", X: "seconds after the fault",
+			Y: "recovered (% of the runs)", Cumulative: true, Percent: true, Series: measured([]plot.Series{
+				recoveryCurve(r, protected, "with"), recoveryCurve(r, heldOut, "with, new seeds"),
+				recoveryCurve(r, unprotected, "without"),
+			}),
+		},
 		mapOf(r, unprotected).Figure(unprotected, "Time to recover, before overload protection (simulated)"))
+}
+
+// recoveryCurve returns the share of a map's runs that have recovered by each second.
+func recoveryCurve(r *harness.Result, name, label string) plot.Series {
+	curve := plot.Series{Label: label}
+	runs := r.Values(harness.Point{Case: "totals", System: name}, "runs")
+	if len(runs) == 0 {
+		return curve
+	}
+
+	var times []float64
+	for _, at := range r.Points(name) {
+		times = append(times, r.Values(at, "recovery_s")...)
+	}
+
+	for second := 0.0; second <= metastability.DefaultWithin.Seconds(); second++ {
+		recovered := 0.0
+		for _, t := range times {
+			if t <= second {
+				recovered++
+			}
+		}
+		curve.Points = append(curve.Points, plot.Point{X: second, Value: plot.Exactly(100 * recovered / runs[0])})
+	}
+	return curve
 }
 
 func runOverload(ctx context.Context, e *env, s overloadScenario) error {
@@ -82,10 +111,18 @@ func runOverload(ctx context.Context, e *env, s overloadScenario) error {
 //go:embed data/metastability-before.json
 var mapBefore []byte
 
-// The two maps of the experiment.
+// The maps of the experiment.
 const (
 	unprotected = "before"
 	protected   = "after"
+	heldOut     = "after, new seeds"
+)
+
+// Overload protection was developed against the first seeds. The map heldOut has the newSeeds that
+// follow skippedSeeds. After a fix that one of those prompts, raise skippedSeeds past them.
+const (
+	skippedSeeds = 7000
+	newSeeds     = 2
 )
 
 func runMetastability(ctx context.Context, e *env, s overloadScenario) error {
@@ -94,10 +131,20 @@ func runMetastability(ctx context.Context, e *env, s overloadScenario) error {
 		return err
 	}
 
-	after, err := metastability.Search(ctx, metastability.Options{
+	o := metastability.Options{
 		Base: base, Loads: s.Loads, Triggers: s.Triggers, Within: s.Within, Seeds: 1, Jobs: runtime.GOMAXPROCS(0),
 		Progress: e.Progress,
-	})
+	}
+	after, err := metastability.Search(ctx, o)
+	if err != nil {
+		return err
+	}
+
+	if !e.Quick { // Tests must not use up the new seeds.
+		o.Skip = skippedSeeds
+	}
+	o.Seeds = newSeeds
+	unseen, err := metastability.Search(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -110,12 +157,13 @@ func runMetastability(ctx context.Context, e *env, s overloadScenario) error {
 	e.result.Note("The map %q was recorded at commit %s.", unprotected, before.Commit)
 	e.result.Quietly(func() {
 		after.Record(e.result, protected)
+		unseen.Record(e.result, heldOut)
 		before.Record(e.result, unprotected)
 	})
 	return nil
 }
 
-// mapOf returns what addMap has recorded, as far as a figure needs it.
+// mapOf returns a recorded map of one seed, as far as a figure needs it.
 func mapOf(r *harness.Result, name string) *metastability.Map {
 	m := &metastability.Map{}
 	for _, at := range r.Points(name) {

@@ -22,8 +22,10 @@ type Lines struct {
 	LogX, LogY  bool
 	// Cumulative marks a chart of cumulative distributions, whose curves have no markers.
 	Cumulative bool
-	Series     []Series
-	Spans      []Span
+	// Percent makes a linear y axis reach 100, so that it shows the whole of which y is a share.
+	Percent bool
+	Series  []Series
+	Spans   []Span
 }
 
 // Series is one line. A series without points is listed as not measured.
@@ -217,6 +219,10 @@ func (l *Lines) scale(p *plot.Plot) {
 
 	if l.LogX {
 		p.X.Scale = plot.LogScale{}
+	}
+
+	if l.Percent {
+		high = max(high, 100)
 	}
 
 	high = cmp.Or(high, 1)

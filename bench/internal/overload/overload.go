@@ -1,10 +1,13 @@
 // Package overload offers three real masters more requests than they can serve. The masters' CPU is
-// limited, so that clients on the same machine can exceed their capacity many times.
+// limited, so that clients on the same machine can overload them.
 //
 // A heavy user has all clients but one, each with its own connections. Its load is an open loop:
 // requests arrive as a Poisson process, however many are outstanding. Half are stats and half are
 // listings. A light user meanwhile makes a stat and a mkdir at a steady, low rate. Goodput counts
 // the requests that succeed within the timeout.
+//
+// The loads are multiples of the rate of a closed loop. That rate is not a limit, because stats
+// that wait in a client share a batch, and so become cheaper under load.
 package overload
 
 import (
@@ -30,7 +33,7 @@ import (
 type Config struct {
 	Clients   int           `yaml:"clients"`
 	Cores     float64       `yaml:"cores"`     // of each master
-	Multiples []int         `yaml:"multiples"` // the offered loads, as multiples of the capacity
+	Multiples []int         `yaml:"multiples"` // of the closed loop's rate, in ascending order
 	Load      time.Duration `yaml:"load"`      // how long each is offered; the last two thirds are measured
 	Calm      time.Duration `yaml:"calm"`      // how long a low load follows
 	Timeout   time.Duration `yaml:"timeout"`   // of each request
@@ -43,8 +46,8 @@ const (
 	lightInterval = 250 * time.Millisecond
 	// Service is normal once all further requests succeed within normalLatency.
 	normalLatency = 500 * time.Millisecond
-	// capacityCallers is the number of closed-loop callers that measure the capacity.
-	capacityCallers = 64
+	// closedLoopCallers is the number of callers whose rate is the unit of the loads.
+	closedLoopCallers = 64
 )
 
 // System is the name under which the results are recorded.
@@ -53,14 +56,14 @@ const System = "Forebay"
 // bench is a running cluster with its clients.
 type bench struct {
 	Config
-	cluster  *testcluster.Cluster
-	heavy    []*client.Client
-	light    *client.Client
-	mkdirs   atomic.Int64
-	listings atomic.Int64 // that have succeeded
+	cluster *testcluster.Cluster
+	heavy   []*client.Client
+	light   *client.Client
+	mkdirs  atomic.Int64
 }
 
-// Run measures the capacity and then each load, and records them as the given run.
+// Run measures the closed loop and then each load, and records them as the given run. Before each
+// multiple, it also measures the load halfway from the previous one, but not the recovery from it.
 func Run(ctx context.Context, binary string, cfg Config, result *harness.Result, run int) error {
 	dir, err := os.MkdirTemp("", "forebay-overload-")
 	if err != nil {
@@ -95,20 +98,35 @@ func Run(ctx context.Context, binary string, cfg Config, result *harness.Result,
 		cgroups = append(cgroups, dir)
 	}
 
-	capacity, err := b.capacity(ctx)
+	closed, err := b.closedLoop(ctx)
 	if err != nil {
 		return err
 	}
+	result.Add(harness.Point{Case: "closed loop", System: System}, run, closed)
 
-	result.Add(harness.Point{Case: "capacity", System: System}, run, harness.Metrics{"operations_per_s": capacity})
-	for _, multiple := range cfg.Multiples {
-		m := b.measure(ctx, capacity, multiple)
+	for _, l := range cfg.levels() {
+		m := b.measure(ctx, closed["operations_per_s"], l)
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		result.Add(harness.Point{Case: "overload", System: System, X: float64(multiple)}, run, m)
+		result.Add(harness.Point{Case: "overload", System: System, X: l.multiple}, run, m)
 	}
 	return nil
+}
+
+// level is one offered load.
+type level struct {
+	multiple float64
+	calm     time.Duration // 0 if the recovery is not measured
+}
+
+func (c Config) levels() (levels []level) {
+	previous := 0
+	for _, multiple := range c.Multiples {
+		levels = append(levels, level{multiple: float64(previous+multiple) / 2}, level{float64(multiple), c.Calm})
+		previous = multiple
+	}
+	return levels
 }
 
 // prepare creates the directories, and connects the clients.
@@ -168,13 +186,17 @@ func (b *bench) close() {
 }
 
 // heavyRequest makes one request of the heavy user, from a random client.
-func (b *bench) heavyRequest(ctx context.Context) error {
+func (b *bench) heavyRequest(ctx context.Context) (listing bool, err error) {
 	c := b.heavy[rand.IntN(len(b.heavy))]
 	if rand.IntN(2) == 0 {
-		_, err := c.Stat(ctx, entry(rand.IntN(entries)))
-		return err
+		return true, list(ctx, c)
 	}
 
+	_, err = c.Stat(ctx, entry(rand.IntN(entries)))
+	return false, err
+}
+
+func list(ctx context.Context, c *client.Client) error {
 	listed := 0
 	for _, err := range c.List(ctx, "/data") {
 		if err != nil {
@@ -186,28 +208,30 @@ func (b *bench) heavyRequest(ctx context.Context) error {
 	if listed != entries {
 		return fmt.Errorf("listed %d entries, want %d", listed, entries)
 	}
-	b.listings.Add(1)
 	return nil
 }
 
-func (b *bench) lightRequest(ctx context.Context) error {
+func (b *bench) lightRequest(ctx context.Context) (listing bool, err error) {
 	if _, err := b.light.Stat(ctx, "/data"); err != nil {
-		return err
+		return false, err
 	}
-	return b.light.Mkdir(ctx, fmt.Sprint("/light/", b.mkdirs.Add(1)))
+	return false, b.light.Mkdir(ctx, fmt.Sprint("/light/", b.mkdirs.Add(1)))
 }
 
-// capacity returns the requests per second that the cluster serves to a closed loop.
-func (b *bench) capacity(ctx context.Context) (float64, error) {
+// closedLoop returns the rate and the latency of callers that each wait for their request.
+func (b *bench) closedLoop(ctx context.Context) (harness.Metrics, error) {
 	var served atomic.Int64
+	var latencies harness.Latencies
 	began := time.Now()
 	group, ctx := errgroup.WithContext(ctx)
-	for range capacityCallers {
+	for range closedLoopCallers {
 		group.Go(func() error {
 			for time.Since(began) < b.Load/2 {
-				if err := b.heavyRequest(ctx); err != nil {
-					return fmt.Errorf("measure the capacity: %w", err)
+				sent := time.Now()
+				if _, err := b.heavyRequest(ctx); err != nil {
+					return fmt.Errorf("measure the closed loop: %w", err)
 				}
+				latencies.Record(time.Since(sent))
 				served.Add(1)
 			}
 			return nil
@@ -215,19 +239,23 @@ func (b *bench) capacity(ctx context.Context) (float64, error) {
 	}
 
 	err := group.Wait()
-	return float64(served.Load()) / time.Since(began).Seconds(), err
+	m := harness.Metrics{"operations_per_s": float64(served.Load()) / time.Since(began).Seconds()}
+	latencies.AddTo(m)
+	return m, err
 }
 
 // outcome describes a finished request. Its times count from the start of the load.
 type outcome struct {
 	due, ended time.Duration
+	listing    bool
 	failed     bool
 }
 
 // offer makes requests from began on, until next returns a negative gap. next receives the time at
 // which the last request was due. offer returns when all requests have ended.
 func (b *bench) offer(
-	ctx context.Context, began time.Time, request func(context.Context) error, next func(time.Duration) time.Duration,
+	ctx context.Context, began time.Time, request func(context.Context) (listing bool, err error),
+	next func(time.Duration) time.Duration,
 ) (outcomes []outcome) {
 	var mu sync.Mutex
 	var running sync.WaitGroup
@@ -239,8 +267,10 @@ func (b *bench) offer(
 		running.Go(func() {
 			ctx, cancel := context.WithDeadline(ctx, began.Add(o.due+b.Timeout))
 			defer cancel()
-			o.failed = request(ctx) != nil
+			listing, err := request(ctx)
 			o.ended = time.Since(began)
+			o.listing = listing
+			o.failed = err != nil
 
 			mu.Lock()
 			defer mu.Unlock()
@@ -252,19 +282,15 @@ func (b *bench) offer(
 	return outcomes
 }
 
-// measure offers a multiple of the capacity, and then a low load.
-func (b *bench) measure(ctx context.Context, capacity float64, multiple int) harness.Metrics {
+// measure offers a multiple of the rate unit, and then a low load for the level's calm.
+func (b *bench) measure(ctx context.Context, unit float64, l level) harness.Metrics {
 	termBefore := b.term(ctx)
 	stop := harness.Watch(harness.ProcessesOf(b.cluster))
 	began := time.Now()
-	end := b.Load + b.Calm
 
 	var light []outcome
-	var listings int64
-	var others sync.WaitGroup
-	others.Go(func() { listings = b.countListings(began) })
-
-	others.Go(func() {
+	var lightUser sync.WaitGroup
+	lightUser.Go(func() {
 		light = b.offer(ctx, began, b.lightRequest, func(now time.Duration) time.Duration {
 			if now >= b.Load {
 				return -1
@@ -274,52 +300,24 @@ func (b *bench) measure(ctx context.Context, capacity float64, multiple int) har
 	})
 
 	heavy := b.offer(ctx, began, b.heavyRequest, func(now time.Duration) time.Duration {
-		rate := capacity * float64(multiple)
-		if now >= end {
+		rate := unit * l.multiple
+		if now >= b.Load+l.calm {
 			return -1
 		} else if now >= b.Load {
-			rate = capacity * calmShare
+			rate = unit * calmShare
 		}
 		return time.Duration(rand.ExpFloat64() / rate * float64(time.Second))
 	})
-	others.Wait()
+	lightUser.Wait()
 
-	m := b.summarize(heavy, light)
-	m["goodput_pct"] = 100 * m["operations_per_s"] / capacity
-	m["listings_pct"] = 100 * float64(listings) / (b.Load - b.warmUp()).Seconds() / (capacity / 2)
-	m["failed_pct"] = b.failedPercent(heavy)
-	m["wall_s"] = (b.Load - b.warmUp()).Seconds()
-	m["elections"] = float64(b.term(ctx) - termBefore)
+	m := harness.Metrics{"elections": float64(b.term(ctx) - termBefore)}
 	stop(m)
-	return m
-}
-
-// failedPercent returns the share of the requests of an overload that failed or timed out.
-func (c Config) failedPercent(outcomes []outcome) float64 {
-	var offered, failed float64
-	for _, o := range outcomes {
-		if o.due >= c.Load {
-			continue
-		}
-
-		offered++
-		if o.failed {
-			failed++
-		}
+	b.addHeavy(m, heavy)
+	addLight(m, light)
+	if l.calm > 0 {
+		m["recovery_s"] = b.recovery(heavy).Seconds()
 	}
-	return 100 * failed / max(offered, 1)
-}
-
-// warmUp returns the time from the start of a load to the start of its measurement.
-func (c Config) warmUp() time.Duration { return c.Load / 3 }
-
-// countListings returns the number of listings that succeed while a load is measured. Unlike stats,
-// listings are not batched, so they do not become cheaper under load.
-func (b *bench) countListings(began time.Time) int64 {
-	time.Sleep(time.Until(began.Add(b.warmUp())))
-	before := b.listings.Load()
-	time.Sleep(time.Until(began.Add(b.Load)))
-	return b.listings.Load() - before
+	return m
 }
 
 // term returns the highest Raft term of any master.
@@ -330,31 +328,64 @@ func (b *bench) term(ctx context.Context) (term uint64) {
 	return term
 }
 
-// summarize computes the metrics of one load from the outcomes of the two users.
-func (c Config) summarize(heavy, light []outcome) harness.Metrics {
-	from := c.warmUp()
-	good := 0
-	var recovery time.Duration
-	for _, o := range heavy {
-		if !o.failed && o.ended >= from && o.ended < c.Load {
-			good++
+// addHeavy adds the heavy user's metrics for the last two thirds of a load. The offered load and
+// the share of failures are those of the requests that were due in that time. The goodput and the
+// latency are those of the requests that succeeded in it, because a request that is still waiting
+// at the end is served at a lower load.
+func (c Config) addHeavy(m harness.Metrics, outcomes []outcome) {
+	from := c.Load / 3
+	measured := func(t time.Duration) bool { return t >= from && t < c.Load }
+
+	var offered, failed, good, listings float64
+	var latencies harness.Latencies
+	for _, o := range outcomes {
+		if measured(o.due) {
+			offered++
+			if o.failed {
+				failed++
+			}
 		}
-		if o.due >= c.Load && (o.failed || o.ended-o.due > normalLatency) {
-			recovery = max(recovery, o.due-c.Load)
+
+		if measured(o.ended) && !o.failed {
+			good++
+			latencies.Record(o.ended - o.due)
+			if o.listing {
+				listings++
+			}
 		}
 	}
 
+	seconds := (c.Load - from).Seconds()
+	m["wall_s"] = seconds
+	m["requested_per_s"] = offered / seconds
+	m["operations_per_s"] = min(good, offered) / seconds // Any excess is a backlog from the warm-up.
+	m["served_listings_per_s"] = listings / seconds
+	m["failed_pct"] = 100 * failed / max(offered, 1)
+	latencies.AddTo(m)
+}
+
+// addLight adds the light user's metrics. Its latencies include those of failed requests.
+func addLight(m harness.Metrics, outcomes []outcome) {
 	failed := 0
 	var latencies []time.Duration
-	for _, o := range light {
+	for _, o := range outcomes {
 		latencies = append(latencies, o.ended-o.due)
 		if o.failed {
 			failed++
 		}
 	}
 
-	return harness.Metrics{
-		"operations_per_s": float64(good) / (c.Load - from).Seconds(), "recovery_s": recovery.Seconds(),
-		"light_failed": float64(failed), "light_p99_ms": harness.Milliseconds(harness.Quantile(latencies, 0.99)),
+	m["light_failed"] = float64(failed)
+	m["light_p50_ms"] = harness.Milliseconds(harness.Quantile(latencies, 0.5))
+	m["light_p99_ms"] = harness.Milliseconds(harness.Quantile(latencies, 0.99))
+}
+
+// recovery returns the time from the end of a load until the last failed or slow request was due.
+func (c Config) recovery(outcomes []outcome) (last time.Duration) {
+	for _, o := range outcomes {
+		if o.failed || o.ended-o.due > normalLatency {
+			last = max(last, o.due-c.Load)
+		}
 	}
+	return last
 }
