@@ -52,6 +52,19 @@ func (n Numbers) Median(name, system string, x float64, metric string) (Number, 
 		func(values []float64) float64 { return Summarize(values).Median })
 }
 
+// Latency returns the medians over the runs of p50_ms and p99_ms, as in "1.2 ms (p99: 8.5 ms)".
+func (n Numbers) Latency(name, system string, x float64) (string, error) {
+	median, err1 := n.Median(name, system, x, "p50_ms")
+	tail, err2 := n.Median(name, system, x, "p99_ms")
+	if math.IsNaN(float64(median)) {
+		return median.String(), nil
+	}
+	return fmt.Sprintf("%v ms (p99: %v ms)", median, tail), errors.Join(err1, err2)
+}
+
+// Cases returns the cases, for a table with a row for each.
+func (n Numbers) Cases() []string { return n.result.Cases() }
+
 // Max returns the largest value of any run.
 func (n Numbers) Max(name, system string, x float64, metric string) (Number, error) {
 	return n.of(Point{Case: name, System: system, X: x}, metric, slices.Max)
