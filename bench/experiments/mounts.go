@@ -30,15 +30,13 @@ func mountPeers() Experiment {
 }
 
 func mountsFigures(r *harness.Result) []plot.Figure {
-	var small, large, requests []plot.Panel
+	var small, large []plot.Panel
 	for _, what := range []string{"cold reads", "warm reads", "writes"} {
 		small = append(small, r.Panel(what, "small, "+what, 0, "files_per_s"))
 		large = append(large, r.Panel(what, "large, "+what, 0, "mb_per_s"))
-		requests = append(requests, r.Panel(what, "small, "+what, 0, "store_requests_each"))
 	}
 	return withData(bars("small-files", "Small files (files per second)", small...),
-		bars("large-files", "Large files (MB per second)", large...),
-		bars("requests", "Requests to the store for each small file", requests...))
+		bars("large-files", "Large files (MB per second)", large...))
 }
 
 type mountsRun struct {

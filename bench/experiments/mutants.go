@@ -39,12 +39,18 @@ func mutants() Experiment {
 	s := mutantsScenario{".bin/mutants.json"}
 	return define(Experiment{
 		Name: "mutants", Suite: SuiteLong, Question: "Which share of planted bugs does the simulator detect?",
-	}, s, s, recordMutants, func(r *harness.Result) []plot.Figure {
-		return []plot.Figure{&plot.Lines{
-			Name: "detection", Title: "Planted bugs that a sweep of the simulator detects", X: "seeds", LogX: true,
-			Y: "detected (% of the set)", Series: r.Series("by seeds", "detected_pct"),
-		}}
-	})
+	}, s, s, recordMutants, mutantsFigures)
+}
+
+func mutantsFigures(r *harness.Result) []plot.Figure {
+	sets := r.Series("by seeds", "detected_pct")
+	for i, set := range sets {
+		sets[i].Label = fmt.Sprintf("%s (%g)", set.Label, labeled(r, "", "outcomes", set.Label, 0, "mutants").Y)
+	}
+	return []plot.Figure{&plot.Lines{
+		Name: "detection", Title: "Planted bugs that a sweep of the simulator detects", X: "seeds", LogX: true,
+		Y: "detected (% of the set)", Percent: true, Series: sets,
+	}}
 }
 
 // recordMutants summarizes a finished run of forebay-mutants.

@@ -91,8 +91,6 @@ func soakFigures(r *harness.Result) []plot.Figure {
 	return []plot.Figure{
 		chart("memory", "Memory of the processes that are never killed", "resident memory (MB)", soak.Memory),
 		chart("heap", "Live heap of the processes that are never killed", "live heap (MB)", soak.Heap),
-		chart("descriptors", "Open files of the processes that are never killed",
-			"file descriptors", soak.Descriptors),
 		chart("disk", "Disk use, without the journals", "disk use (MB)", soak.Disk),
 		chart("journals", "Disk use of the journals", "disk use (MB)", soak.Journal),
 	}
