@@ -117,7 +117,7 @@ A local PATH under a FUSE mount selects the cluster of that mount.`,
 			case con.AsJSON():
 				err = con.PrintJSON(d)
 			case len(d.Problems) == 0:
-				con.Printf("no problems: %d masters answered\n", d.Masters)
+				con.Printf("no problems; masters that answered: %d\n", d.Masters)
 			default:
 				for _, p := range d.Problems {
 					con.Printf("%s\n", console.Escape(p))
