@@ -178,22 +178,30 @@ func (w *Writer) Rewrite(r io.ReaderAt, start, end int64) error { return w.w.Rew
 // content. If the cluster's only worker is on this machine and can take that file over,
 // ReadsStagingFile is true from then on, and the worker caches nothing until HandOver.
 //
-// Unstable: for Forebay's own packages, like the next four methods.
+// Unstable: for Forebay's own packages.
 func (w *Writer) UseStagingFile(path string) { w.w.UseStagingFile(path) }
 
 // ReadsStagingFile reports whether to call WriteStaged instead of Write.
+//
+// Unstable: for Forebay's own packages.
 func (w *Writer) ReadsStagingFile() bool { return w.w.ReadsStagingFile() }
 
 // WriteStaged appends the next length bytes of the staging file, which the worker reads later.
+//
+// Unstable: for Forebay's own packages.
 func (w *Writer) WriteStaged(length int64) error { return w.w.WriteStaged(length) }
 
 // CloseStagingFile waits until the worker has read what it was given of the staging file, if it has
 // one. It then reads no more of it, and the version is not cached.
+//
+// Unstable: for Forebay's own packages.
 func (w *Writer) CloseStagingFile() error { return w.w.CloseStagingFile() }
 
 // HandOver offers the staging file to the worker, after Close, if ReadsStagingFile is true.
 // The file must be closed, and have its disk.HandoverName. The caller removes it if it is still
 // there afterwards.
+//
+// Unstable: for Forebay's own packages.
 func (w *Writer) HandOver(ctx context.Context, path string) error { return w.w.HandOver(ctx, path) }
 
 // Close waits until the data is stored as the write type requires, and makes the new version

@@ -27,9 +27,11 @@ const (
 
 // unstableMethods are exported only for Forebay's own packages, as their comments say.
 var unstableMethods = map[string][]string{
-	"client.Writer": {"SetBuffered"},
+	"client.Writer": {
+		"CloseStagingFile", "HandOver", "ReadsStagingFile", "Rewrite", "SetBuffered", "UseStagingFile", "WriteStaged",
+	},
 	"dfs.FileStatus": {
-		"ArchivedFor", "CheckCopyable", "CopyOf", "HasStoredProperties", "KnownProperties", "Moved", "PlainMode",
+		"CheckCopyable", "CopyOf", "HasStoredProperties", "KnownProperties", "OpenInStore", "PlainMode",
 		"SamePermissions",
 	},
 	"dfs.Properties": {"Edited", "Encode"},

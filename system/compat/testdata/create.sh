@@ -58,7 +58,7 @@ touch store/buckets/bucket/imported/{a,b}/{1,2,3}
 start_store
 start_cluster
 
-forebay fs mount /s3 s3://bucket --sync never "${store_options[@]}"
+forebay fs mount /s3 s3://bucket --sync never -O dir_mode=755 -O file_mode=644 "${store_options[@]}"
 forebay job watch "$(forebay fs load --metadata-only /s3 --background)"
 forebay fs mkdir /s3/data /s3/archive /scratch
 
@@ -73,6 +73,7 @@ forebay snapshot create /s3/data v1 --copy-to /s3/archive
 forebay fs rm /s3/data/removed
 
 forebay fs ln -s ../s3/data/small /scratch/soft
+forebay fs ln -s small /s3/data/link
 forebay fs chown ann:research /s3/data/small
 forebay fs chmod 640 /s3/data/small
 forebay fs setfattr -n user.origin -v sensor-7 /s3/data/small

@@ -6,6 +6,7 @@ expect() { forebay fs cat "$1" | cmp - <(content "$2"); }
 expect_stored_files() {
 	expect /s3/data/uncached 7000
 	expect /s3/late/renamed 1000
+	expect /s3/data/link 5000
 	expect /s3/data/.snapshot/v1/removed 9000
 	forebay snapshot verify /s3/data v1
 }
