@@ -70,8 +70,8 @@ func TestFileSizes(t *testing.T) {
 	imageNet := distuv.LogNormal{Mu: math.Log(114660) - variance/2, Sigma: math.Sqrt(variance)}
 	unet := distuv.Normal{Mu: 146600628, Sigma: 68341808}
 	for name, cdf := range map[string]func(float64) float64{
-		"tf-small-files":   imageNet.CDF,
-		"mlperf-unet3d":    func(x float64) float64 { return (unet.CDF(x) - unet.CDF(0)) / (1 - unet.CDF(0)) },
+		"tf-small-files": imageNet.CDF,
+		"mlperf-unet3d":  func(x float64) float64 { return (unet.CDF(x) - unet.CDF(0)) / (1 - unet.CDF(0)) },
 	} {
 		var sizes []float64
 		for f := range load(t, name, "files=20000", "scale=1").DataSet() {

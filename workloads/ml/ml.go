@@ -1,5 +1,5 @@
 // Package ml holds training scripts for the real PyTorch and TensorFlow. The experiment
-// "applications" runs them to check that the generators' results carry over to real input pipelines.
+// "applications" runs them on a mount and directly on a store.
 package ml
 
 import "embed"
