@@ -1,6 +1,7 @@
 package master
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -142,22 +143,36 @@ func testCacheOnlyRemovalKeepsUnpersistedData(t *testing.T) {
 	r.must(op)
 }
 
-// TestEmptyCacheOnlyFileIsKept checks that a name which the store lacks is not dropped silently,
-// even if its file has no data.
-func TestEmptyCacheOnlyFileIsKept(t *testing.T) { testenv.Virtual(t, testEmptyCacheOnlyFileIsKept) }
+// TestCacheOnlyNamesAreKept checks that a name which the store lacks is not dropped silently, even
+// if it has no data. Only a pipe or a socket is.
+func TestCacheOnlyNamesAreKept(t *testing.T) {
+	for name, c := range map[string]struct{ symlink, special, advice string }{
+		"empty file": {advice: "fs persist"},
+		"link":       {symlink: "target", advice: "remove it"},
+		"pipe":       {special: "fifo"},
+	} {
+		testenv.RunVirtual(t, name, func(t *testing.T) {
+			r := newMountedRig(t)
+			forget := opRemove("/m/f", false)
+			forget.GetRemove().CacheOnly = true
 
-func testEmptyCacheOnlyFileIsKept(t *testing.T) {
-	r := newMountedRig(t)
-	create := opCreate("/m/_SUCCESS", dfs.WriteMustCache)
-	create.GetCreateFile().Empty = true
-	r.must(create)
+			for _, drop := range []*proto.Operation{forget, opUnmount("/m")} {
+				create := opCreate("/m/f", dfs.WriteMustCache)
+				create.GetCreateFile().Empty = true
+				create.GetCreateFile().Symlink = c.symlink
+				create.GetCreateFile().Special = c.special
+				r.must(create)
 
-	forget := opRemove("/m/_SUCCESS", false)
-	forget.GetRemove().CacheOnly = true
-	for _, op := range []*proto.Operation{forget, opUnmount("/m")} {
-		if _, err := r.do(op); !dfs.IsKind(err, dfs.Conflict) {
-			t.Errorf("%v: %v, want Conflict", op, err)
-		}
-		r.must(opStat("/m/_SUCCESS"))
+				if c.advice == "" {
+					r.must(drop)
+					continue
+				}
+
+				if _, err := r.do(drop); !dfs.IsKind(err, dfs.Conflict) || !strings.Contains(err.Error(), c.advice) {
+					t.Errorf("%v: %v, want Conflict with %q", drop, err, c.advice)
+				}
+				r.must(opRemove("/m/f", false))
+			}
+		})
 	}
 }

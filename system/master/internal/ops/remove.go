@@ -127,12 +127,17 @@ func removeLocked(
 }
 
 // checkPersisted returns Conflict if a file at or below p has a version that its under store lacks,
-// even an empty one. The error names the flag that skips the check.
+// even an empty one. Pipes and sockets hold nothing, and do not count. The error names the flag
+// that skips the check.
 func checkPersisted(ctx context.Context, c *call, op string, p dfs.Path, flag string) error {
 	w := leadership.Walk{Descend: func(u namespace.Usage) bool { return u.Unpersisted > 0 }}
 	return c.WalkPart(ctx, p, w, func(at dfs.Path, n *inodestore.Inode) error {
-		if n.IsDir() || n.Version == 0 || n.Persist == dfs.Persisted {
+		switch {
+		case n.IsDir() || n.Type == dfs.TypeSpecial || n.Version == 0 || n.Persist == dfs.Persisted:
 			return nil
+		case n.Type == dfs.TypeSymlink: // A link cannot be persisted later.
+			return dfs.Errorf(dfs.Conflict, op, string(p),
+				"the link %q is not in the under store: remove it, or discard all such files with %s", at, flag)
 		}
 		return dfs.Errorf(dfs.Conflict, op, string(p),
 			"%q is not in the under store: run 'forebay fs persist', or discard such files with %s", at, flag)
