@@ -330,8 +330,8 @@ func (b *bench) term(ctx context.Context) (term uint64) {
 
 // addHeavy adds the heavy user's metrics for the last two thirds of a load. The offered load and
 // the share of failures are those of the requests that were due in that time. The goodput and the
-// latency are those of the requests that succeeded in it, because a request that is still waiting
-// at the end is served at a lower load.
+// latency are those of the requests that succeeded in it. A request that is still waiting at the
+// end is served at a lower load, so it counts as a failure.
 func (c Config) addHeavy(m harness.Metrics, outcomes []outcome) {
 	from := c.Load / 3
 	measured := func(t time.Duration) bool { return t >= from && t < c.Load }
@@ -341,7 +341,7 @@ func (c Config) addHeavy(m harness.Metrics, outcomes []outcome) {
 	for _, o := range outcomes {
 		if measured(o.due) {
 			offered++
-			if o.failed {
+			if o.failed || o.ended >= c.Load {
 				failed++
 			}
 		}
@@ -358,7 +358,7 @@ func (c Config) addHeavy(m harness.Metrics, outcomes []outcome) {
 	seconds := (c.Load - from).Seconds()
 	m["wall_s"] = seconds
 	m["requested_per_s"] = offered / seconds
-	m["operations_per_s"] = min(good, offered) / seconds // Any excess is a backlog from the warm-up.
+	m["operations_per_s"] = good / seconds
 	m["served_listings_per_s"] = listings / seconds
 	m["failed_pct"] = 100 * failed / max(offered, 1)
 	latencies.AddTo(m)

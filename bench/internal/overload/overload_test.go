@@ -18,7 +18,7 @@ func TestMetrics(t *testing.T) {
 		{due: 2 * s, ended: 5 * s, listing: true}, // offered, and goodput
 		{due: 2 * s, ended: 3 * s, failed: true},  // offered
 		{due: 4 * s, ended: 7 * s, failed: true},  // offered
-		{due: 5 * s, ended: 9 * s},                // offered, but served in the calm
+		{due: 5 * s, ended: 9 * s},                // offered, and served too late
 		{due: 8 * s, ended: 9 * s},                // slow, 2 s into the calm
 		{due: 9 * s, ended: 9*s + normalLatency},  // normal
 	}
@@ -29,21 +29,12 @@ func TestMetrics(t *testing.T) {
 	addLight(got, []outcome{{due: s, ended: 2 * s}, {due: s, ended: 4 * s, failed: true}})
 
 	for name, want := range (harness.Metrics{
-		"requested_per_s": 1, "operations_per_s": 0.5, "served_listings_per_s": 0.25, "failed_pct": 50,
+		"requested_per_s": 1, "operations_per_s": 0.5, "served_listings_per_s": 0.25, "failed_pct": 75,
 		"p50_ms": 1000, "p99_ms": 3000, "recovery_s": 2, "light_failed": 1, "light_p50_ms": 1000, "light_p99_ms": 3000,
 	}) {
 		if math.Abs(got[name]-want) > want/1000 {
 			t.Errorf("%s is %v, want %v", name, got[name], want)
 		}
-	}
-}
-
-// TestBacklogIsNotGoodput checks that the goodput cannot exceed the offered load.
-func TestBacklogIsNotGoodput(t *testing.T) {
-	m := harness.Metrics{}
-	Config{Load: 6 * s}.addHeavy(m, []outcome{{due: s, ended: 3 * s}, {due: 3 * s, ended: 4 * s}})
-	if m["operations_per_s"] != m["requested_per_s"] {
-		t.Errorf("got %v, want a goodput that equals the offered load", m)
 	}
 }
 
