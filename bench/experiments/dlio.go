@@ -67,7 +67,7 @@ type dlioRun struct {
 	seed      int // of the last epoch
 }
 
-func runDLIO(ctx context.Context, e *env, s dlioScenario) (err error) {
+func runDLIO(ctx context.Context, e *env, s dlioScenario) error {
 	prefix := os.Getenv("FOREBAY_DLIO")
 	if _, err := os.Stat(filepath.Join(prefix, "bin", "dlio_benchmark")); err != nil {
 		e.result.Missing("DLIO", errors.New("FOREBAY_DLIO does not name an installation; 'make results' sets it"))
@@ -87,7 +87,11 @@ func runDLIO(ctx context.Context, e *env, s dlioScenario) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, restore()) }()
+	defer func() {
+		if err := restore(); err != nil { // This does not invalidate the measurements.
+			fmt.Fprintln(e.Progress, "warning:", err)
+		}
+	}()
 
 	var trials []func(int) error
 	for _, system := range append(e.mountSystems(), testbed.Of(testbed.Local)) {
