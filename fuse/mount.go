@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -251,7 +252,9 @@ func (m *Mounted) mount() (err error) {
 		return dfs.Errorf(dfs.NotFound, "mount", point, "the mount point must be a directory that exists")
 	}
 
-	if err != nil {
+	if err != nil && strings.HasPrefix(err.Error(), "fusermount exited") { // go-fuse has no type for this error.
+		return dfs.Errorf(dfs.PermissionDenied, "mount", point, "fusermount3 has refused it: see its message above")
+	} else if err != nil {
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: mounting requires /dev/fuse, and root or fusermount3",
 			err)
 	}
@@ -411,6 +414,10 @@ func (m *Mounted) UnsentFiles() int64 {
 
 // Passthrough returns nil if passthrough is enabled, or else the reason why it is not.
 func (m *Mounted) Passthrough() error { return m.passthroughErr }
+
+// Disconnected returns a channel that is closed when the kernel has ended the connection. Requests
+// may still be running then; see Wait.
+func (m *Mounted) Disconnected() <-chan struct{} { return m.conn.Disconnected() }
 
 // lockReleaseTimeout limits how long Wait tries to release file locks after an unmount. Locks that
 // are not released expire on their own.

@@ -295,3 +295,20 @@ func TestOrdinaryToolsForOtherUsers(t *testing.T) {
 		})
 	}
 }
+
+// TestUnmountReportsUnsentFile unmounts while the daemon is still trying to send a file, for longer
+// than umount waits for the kernel to end the connection.
+func TestUnmountReportsUnsentFile(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "old", "cached")
+	m := newMachine(t, ordinaryUser).with(b.variables()...)
+	m.ok("mkdir mnt; mkfifo go; forebay mount s3://data mnt --background --soft --timeout 14s")
+
+	writer := m.start("bash -c 'exec 5>mnt/old; echo ready; read <go; echo precious >&5'", "ready")
+	b.down.Store(true)
+	m.ok("echo >go")
+	writer.wait()
+
+	m.fails("forebay umount mnt", "did not reach the store")
+	m.noProcessIsLeft()
+}

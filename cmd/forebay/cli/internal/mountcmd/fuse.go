@@ -497,8 +497,9 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 
 	mounted, end := h.WithCancel(context.WithoutCancel(ctx))
 	h.Go("wait-for-unmount", func() {
-		m.Wait()
+		<-m.Disconnected()
 		d.control.SetUnmounted()
+		m.Wait()
 		end()
 	})
 
