@@ -108,6 +108,8 @@ func Classify(b Bucket, err error) (dfs.Kind, string) {
 		return dfs.Canceled, "the request was canceled"
 	case errors.Is(err, context.DeadlineExceeded):
 		return dfs.DeadlineExceeded, "the server did not answer in time"
+	case errors.Is(err, http.ErrSchemeMismatch):
+		return dfs.UnderStore, "the server does not use TLS: if that is intended, begin the endpoint with http://"
 	case errors.As(err, &certificate):
 		return dfs.UnderStore, certificate.Error() + ": check the endpoint, or trust its issuer with the option ca_file"
 	}

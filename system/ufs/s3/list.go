@@ -25,6 +25,8 @@ type listTransport struct {
 	ctx     context.Context
 	base    http.RoundTripper
 	objects []objectstore.Object
+	// foreign is set if the response is no listing. The decoder would take a web page for an empty one.
+	foreign bool
 }
 
 // RoundTrip implements http.RoundTripper.
@@ -44,6 +46,7 @@ func (t *listTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 	var rest string
 	t.objects, rest = cutContents(body.String())
+	t.foreign = !strings.Contains(rest, "ListBucket") && !strings.Contains(rest, "ListObjects")
 	response.Body = io.NopCloser(strings.NewReader(rest))
 	return response, nil
 }
@@ -67,9 +70,13 @@ func (b *bucket) List(ctx context.Context, q objectstore.Query) (page objectstor
 	}
 
 	result, err := core.ListObjectsV2(b.name, q.Prefix, q.StartAfter, q.Token, delimiter, q.Limit)
-	if minio.ToErrorResponse(err).Code == "NoSuchBucket" {
+	switch {
+	case transport.foreign:
+		return page, dfs.Errorf(dfs.UnderStore, "", "",
+			"the answer of %s is not an S3 listing: is that the endpoint of the S3 API?", b.endpoint)
+	case minio.ToErrorResponse(err).Code == "NoSuchBucket":
 		return page, dfs.Errorf(dfs.NotFound, "", "", "%v", err)
-	} else if err != nil {
+	case err != nil:
 		return page, cmp.Or(ctx.Err(), err)
 	}
 

@@ -67,6 +67,11 @@ func TestOpenErrors(t *testing.T) {
 	closedAddress := closed.Addr().String()
 	_ = closed.Close()
 
+	console := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, "<html><body>Log in</body></html>")
+	}))
+	defer console.Close()
+
 	for _, test := range []struct {
 		name, uri, option, value string
 		kind                     dfs.Kind
@@ -77,6 +82,8 @@ func TestOpenErrors(t *testing.T) {
 		{"wrong secret", "s3://" + bucket, "secret_key", "wrong", dfs.PermissionDenied, "secret_key"},
 		{"connection refused", "s3://" + bucket, "endpoint", "http://" + closedAddress,
 			dfs.Unavailable, "is it running"},
+		{"web page", "s3://" + bucket, "endpoint", console.URL, dfs.UnderStore, "not an S3 listing"},
+		{"no TLS", "s3://" + bucket, "endpoint", console.Listener.Addr().String(), dfs.UnderStore, "http://"},
 		{"bad endpoint", "s3://" + bucket, "endpoint", "http://", dfs.InvalidArgument, "host:port"},
 		{"unknown option", "s3://" + bucket, "acess_key", "x", dfs.InvalidArgument, "no such option"},
 		{"small parts", "s3://" + bucket, "part_size", "1000", dfs.InvalidArgument, "least"},
