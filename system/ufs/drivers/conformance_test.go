@@ -117,6 +117,9 @@ func testConformance(t *testing.T, b *table, s *server) {
 	o.Model = func() ufs.Store { return mem.New(host.NewReal()) }
 	o.LoseReply = s.Proxy.LoseReply
 
+	if strings.HasPrefix(s.Root, "swift:") { // It writes an object first, and then updates the listing.
+		o.ListingLag = 5 * time.Second
+	}
 	if o.NoAttributes && !strings.HasPrefix(s.Root, "s3:") {
 		// MinIO refuses such keys; see TestForeignKeys in package s3.
 		o.PutKey = func(ctx context.Context, store ufs.Store, key, content string) error {

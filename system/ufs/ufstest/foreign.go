@@ -121,7 +121,13 @@ func testLostReplies(t TB, f *fixture) {
 			stop := f.o.LoseReply(n)
 			err := test.do(dir)
 			lost = stop()
+
 			got := direct.sizes(dir, "")
+			end := time.Now().Add(f.o.ListingLag)
+			for err == nil && !slices.Equal(got, test.want) && time.Now().Before(end) {
+				got = direct.sizes(dir, "")
+			}
+
 			if err != nil && test.name == "large write" && (len(got) == 3 || slices.Equal(got, test.want)) {
 				f.want(dfs.UnderStore, fmt.Sprintf("%s without reply %d", test.name, n), err)
 			} else if err != nil || !slices.Equal(got, test.want) {

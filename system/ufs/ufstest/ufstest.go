@@ -40,6 +40,8 @@ type Options struct {
 	// on. It returns a function that cancels this, and reports whether it has happened. It may be
 	// nil.
 	LoseReply func(n int) (stop func() (lost bool))
+	// ListingLag is how long listings may lack the effect of a request whose reply was lost.
+	ListingLag time.Duration
 	// Model returns an empty reference store from package mem. If it is nil, the randomized test is
 	// skipped.
 	Model func() ufs.Store
