@@ -9,6 +9,7 @@ property() { systemctl show --value -p "$2" "$1"; }
 
 servers() {
 	uname -r | grep '^6\.1\.'
+	sed -i s/10GiB/2GiB/ /etc/forebay/forebay.yaml # doctor reports a cache that is larger than its disk.
 	systemctl enable --now forebay-master forebay-worker
 	systemctl start forebay-gateway forebay-job-worker
 	for port in 19999 30000 20010; do ready $port; done
