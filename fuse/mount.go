@@ -258,6 +258,7 @@ func (m *Mounted) mount() (err error) {
 		return dfs.Errorf(dfs.Unavailable, "mount", point, "%v: mounting requires /dev/fuse, and root or fusermount3",
 			err)
 	}
+
 	if err = m.serve(); err == nil {
 		err = m.conn.WaitMounted()
 	}

@@ -120,6 +120,7 @@ func testConformance(t *testing.T, b *table, s *server) {
 	if strings.HasPrefix(s.Root, "swift:") { // It writes an object first, and then updates the listing.
 		o.ListingLag = 5 * time.Second
 	}
+
 	if o.NoAttributes && !strings.HasPrefix(s.Root, "s3:") {
 		// MinIO refuses such keys; see TestForeignKeys in package s3.
 		o.PutKey = func(ctx context.Context, store ufs.Store, key, content string) error {

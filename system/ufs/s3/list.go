@@ -25,7 +25,7 @@ type listTransport struct {
 	ctx     context.Context
 	base    http.RoundTripper
 	objects []objectstore.Object
-	// foreign is set if the response is no listing. The decoder would take a web page for an empty one.
+	// foreign is set if the response is no listing. A web page would decode as an empty one.
 	foreign bool
 }
 
