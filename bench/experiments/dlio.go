@@ -34,8 +34,8 @@ func dlioBenchmark() Experiment {
 	return define(Experiment{
 		Name: "dlio", Suite: SuiteLong,
 		Question: "How many accelerators does a mount keep busy in DLIO, the benchmark behind MLPerf Storage?",
-	}, dlioScenario{240, []int{1, 2, 3}, 2304 << 20, 512 << 20, 3},
-		dlioScenario{10, []int{1, 2}, 2304 << 20, 8 << 20, 1}, runDLIO, dlioFigures)
+	}, dlioScenario{240, []int{1, 2, 3}, 3 << 30, 512 << 20, 1},
+		dlioScenario{10, []int{1, 2}, 3 << 30, 8 << 20, 1}, runDLIO, dlioFigures)
 }
 
 func dlioFigures(r *harness.Result) []plot.Figure {

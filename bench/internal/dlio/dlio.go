@@ -149,7 +149,10 @@ func (b *Benchmark) run(ctx context.Context, ranks int, data string, more ...str
 
 	cmd := exec.CommandContext(ctx, filepath.Join(bin, "mpirun"), args...)
 	cmd.Dir = b.dir
-	cmd.Env = append(os.Environ(), "PYTHONPATH="+b.dir)
+
+	// By default, a rank that waits for the others spins, which takes a core from the file system.
+	cmd.Env = append(os.Environ(), "PYTHONPATH="+b.dir,
+		"MPIR_CVAR_ENABLE_HEAVY_YIELD=1", "MPIR_CVAR_POLLS_BEFORE_YIELD=1")
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) } // mpirun then stops the ranks.
 	cmd.WaitDelay = 10 * time.Second
 	if out, err := cmd.CombinedOutput(); err != nil {
