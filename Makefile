@@ -7,7 +7,9 @@ BIN     := $(CURDIR)/.bin
 TOOLS   := $(CURDIR)/.ci/tools
 PYTHON_SDK := system/sdk/python/src/forebay
 LAB     := $(BIN)/forebay-lab
-VERSION := $(shell git describe --always --dirty 2>/dev/null || echo unknown)
+# New results do not make the tree dirty, so that experiments can run one after another on one commit.
+DIRTY   := $(shell git diff --name-only HEAD -- . ':!results' 2>/dev/null)
+VERSION := $(shell git describe --always 2>/dev/null || echo unknown)$(if $(DIRTY),-dirty)
 LDFLAGS := -w -X github.com/forebay/forebay/system/version.Version=$(VERSION)
 INSTALL := .ci/install
 
