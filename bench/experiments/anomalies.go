@@ -278,7 +278,7 @@ func anomalyTable(r *harness.Result, name string) string {
 		value := func(metric string) float64 { return r.Values(at, metric)[0] }
 		delay := "none"
 		if value("not_visible") > 0 {
-			delay = fmt.Sprintf("over %.0f s", value("delay_s"))
+			delay = fmt.Sprintf("over %d s", int(value("delay_s")))
 		} else if value("delay_s") > 0 {
 			delay = fmt.Sprintf("%.2f s", value("delay_s"))
 		}
