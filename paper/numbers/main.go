@@ -5,7 +5,7 @@
 //
 // It reads numbers.txt in the paper's directory and writes numbers.tex there. Each line of
 // numbers.txt holds a macro's name, an experiment and an expression that uses the methods of
-// harness.Numbers:
+// harness.Numbers, or the functions percent and anomalies:
 //
 //	KillFirstMs  faults  .Median "failures" "SIGKILL" 0 "gap_ms"
 //
@@ -41,7 +41,7 @@ func main() {
 
 var (
 	definition = regexp.MustCompile(`^([A-Za-z]+) +([a-z-]+) +(.+)$`)
-	number     = regexp.MustCompile(`^[0-9][0-9,.]*( times( \(a tie\))?)?$`)
+	number     = regexp.MustCompile(`^(over )?[0-9][0-9,.]*( times( \(a tie\))?)?$`)
 	toLaTeX    = strings.NewReplacer(",", "{,}", " times", `$\times$`)
 )
 
@@ -82,7 +82,7 @@ func evaluate(dir, expression string) (string, error) {
 		return "", fmt.Errorf("%s is from a quick run or has changed parameters: run the experiment in full", dir)
 	}
 
-	t, err := template.New("").Parse("{{" + expression + "}}")
+	t, err := template.New("").Funcs(functions).Parse("{{" + expression + "}}")
 	if err != nil {
 		return "", err
 	}
@@ -91,8 +91,10 @@ func evaluate(dir, expression string) (string, error) {
 	if err := t.Execute(&value, harness.NumbersOf(r)); err != nil {
 		return "", err
 	}
-	if !number.MatchString(value.String()) {
-		return "", fmt.Errorf("the value is %s: see the manifest in %s", &value, dir)
+	for cell := range strings.SplitSeq(value.String(), " & ") {
+		if !number.MatchString(cell) {
+			return "", fmt.Errorf("the value is %s: see the manifest in %s", &value, dir)
+		}
 	}
 	return value.String(), nil
 }

@@ -76,3 +76,26 @@ func TestPaperIsUpToDate(t *testing.T) {
 		}
 	}
 }
+
+// TestAnomalies checks that a row tells a measured delay from one that outlasted the wait, and that
+// a missing pair is an error.
+func TestAnomalies(t *testing.T) {
+	r := harness.New("anomalies", nil, nil)
+	add := func(pair string, notVisible float64) {
+		r.Add(harness.Point{Case: pair, System: "A"}, 1, harness.Metrics{
+			"delay_s": 75.84, "not_visible": notVisible, "stale_reads": 1, "torn_reads": 2, "lost_writes": 3,
+			"vanished_files": 4, "two_winners": 5, "checked": 1200,
+		})
+	}
+
+	add("two mounts", 0)
+	if got, err := anomalies(harness.NumbersOf(r), "A"); err == nil {
+		t.Errorf("one pair has no data, but the row is %q", got)
+	}
+
+	add("mount and direct writer", 1)
+	const want = "75.8 & 1 & 2 & 3 & 4 & 5 & 1,200 & over 75 & 1 & 2 & 3 & 4 & 5 & 1,200"
+	if got, err := anomalies(harness.NumbersOf(r), "A"); got != want || err != nil {
+		t.Errorf("%q, %v; want %q", got, err, want)
+	}
+}
