@@ -48,6 +48,6 @@ jars() {
 	for artifact; do
 		IFS=: read -r _ name version <<<"$artifact"
 		[[ -f $to/$name-$version.jar ]] || mvn --batch-mode --quiet \
-			org.apache.maven.plugins:maven-dependency-plugin:3.6.1:copy -Dartifact="$artifact" -DoutputDirectory="$to"
+			org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy -Dartifact="$artifact" -DoutputDirectory="$to"
 	done
 }

@@ -36,7 +36,16 @@ jobs:
       - uses: actions/setup-java@v4
         with:
           distribution: temurin
-          java-version: 17
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-python@v5
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
       # The FUSE and ownership tests need root. GitHub sets CI=true, so a missing tool is a failure.
       - run: sudo --preserve-env env "PATH=$PATH" make ${{ matrix.suite }}

@@ -322,6 +322,7 @@ func TestJava(t *testing.T) {
 
 func TestSpark(t *testing.T) {
 	f := start(t, "test-spark")
+	f.env = append(f.env, "PYSPARK_PYTHON="+filepath.Join(f.tools, "spark", "bin", "python"))
 	f.pytest("queries", "spark", "testdata/test_spark.py")
 	f.example("spark", "spark")
 }

@@ -41,6 +41,7 @@ def main():
         model.load_state_dict(saved["model"])
         optimizer.load_state_dict(saved["optimizer"])
     dataset = Images(common.Files(args.data), args.epoch)
+    torch.multiprocessing.set_start_method("fork")  # Otherwise the epoch would wait for the loaders to import PyTorch.
     loader = torch.utils.data.DataLoader(dataset, batch_size=32, shuffle=True, num_workers=args.loaders)
     epoch = common.Epoch(args.step)
     for images, labels, digests in loader:

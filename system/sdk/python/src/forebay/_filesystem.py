@@ -642,10 +642,10 @@ class ForebayFileSystem(AsyncFileSystem):
         file = super().open(path, mode, block_size, cache_options, **kwargs)
         return CompressedFile(compr[codec](file, mode=mode[0]), file)
 
-    def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> "ForebayFile":
+    def _open(self, path: str, mode: str = "rb", **kwargs: Any) -> ForebayFile:
         return ForebayFile(self, path, mode, sync(self.loop, self._begin, path, mode), **kwargs)
 
-    async def open_async(self, path: str, mode: str = "rb", **kwargs: Any) -> "ForebayAsyncFile":
+    async def open_async(self, path: str, mode: str = "rb", **kwargs: Any) -> ForebayAsyncFile:
         if "b" not in mode or kwargs.get("compression"):
             raise ValueError("open_async supports only binary modes, without compression")
         return ForebayAsyncFile(self, path, mode, await self._begin(path, mode), **kwargs)
@@ -701,7 +701,7 @@ def _warn_failed(path: str) -> None:
     warnings.warn(f"discarding the write of {path}, because its with block raised an exception", stacklevel=1)
 
 
-def _finalize(file: "ForebayFile | ForebayAsyncFile") -> None:
+def _finalize(file: ForebayFile | ForebayAsyncFile) -> None:
     """Ends a file that is garbage-collected, without blocking."""
     file.closed = True
     file._reads.close()

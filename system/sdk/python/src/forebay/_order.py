@@ -5,18 +5,15 @@ import errno
 import glob
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from typing import TypeVar
 
 from forebay._filesystem import ForebayFileSystem
-
-T = TypeVar("T")
 
 # The order is announced in steps, so that an epoch of millions of files starts at once. Each step
 # announces more files than are read before the next, so the workers' lead keeps growing.
 _READ_PER_STEP, _ANNOUNCED_PER_STEP = 256, 8192
 
 
-def announced(fs: ForebayFileSystem, items: Sequence[T], path_of: Callable[[T], str]) -> Iterator[T]:
+def announced[T](fs: ForebayFileSystem, items: Sequence[T], path_of: Callable[[T], str]) -> Iterator[T]:
     """Yields items, and has the cluster prefetch their files in that order."""
     plan, sent = None, 0
     try:

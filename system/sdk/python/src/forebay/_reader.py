@@ -8,7 +8,6 @@ from collections import defaultdict
 from collections.abc import Awaitable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import google_crc32c
 
@@ -28,12 +27,10 @@ _BATCH_FILES, _BATCH_BYTES, _SMALL_BYTES = 256, 8 << 20, 1 << 20
 _LOOKUPS_AT_ONCE = 1024
 _AVOID_SECONDS = 10  # how long a worker that has failed is tried last
 
-T = TypeVar("T")
-
 _log = logging.getLogger("forebay")
 
 
-async def gather(calls: Iterable[Awaitable[T]]) -> list[T]:
+async def gather[T](calls: Iterable[Awaitable[T]]) -> list[T]:
     """Like asyncio.gather, but cancels the other calls when one fails."""
     tasks = [asyncio.ensure_future(call) for call in calls]
     try:

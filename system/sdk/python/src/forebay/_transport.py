@@ -139,7 +139,7 @@ class Transport:
                 yield stream
         except ForebayError:
             raise
-        except (GRPCError, StreamTerminatedError, ProtocolError, OSError, asyncio.TimeoutError) as e:
+        except (GRPCError, StreamTerminatedError, ProtocolError, OSError) as e:
             error = from_call(e, address)
             if error.kind in ("UNAUTHENTICATED", "UNAVAILABLE") and self._reload() != in_use:
                 error = make_error("UNAVAILABLE", "the connection's credentials have been replaced")

@@ -4,7 +4,6 @@ import io.forebay.proto.BlockRoute;
 import io.forebay.proto.FileRef;
 import io.forebay.proto.PlacedWorker;
 import java.util.List;
-import java.util.stream.Collectors;
 
 /** One block of a file, and the worker processes ("host:port") at which to read it. */
 public final class BlockInfo {
@@ -18,7 +17,7 @@ public final class BlockInfo {
   BlockInfo(FileRef file, BlockRoute route) {
     offset = route.getIndex() * file.getBlockSize();
     length = Math.min(file.getBlockSize(), file.getLength() - offset);
-    List<String> all = route.getWorkersList().stream().map(PlacedWorker::getAddress).collect(Collectors.toUnmodifiableList());
+    List<String> all = route.getWorkersList().stream().map(PlacedWorker::getAddress).toList();
     holders = all.subList(0, route.getHolders());
     preferred = holders.isEmpty() ? all.subList(0, Math.min(1, all.size())) : holders;
   }

@@ -41,7 +41,7 @@ public final class ForebayException extends IOException {
   /** Returns the protocol's name for an error, such as "QUOTA_EXCEEDED", or "" for a local one. */
   public static String kindOf(Throwable e) {
     Throwable found = e instanceof ForebayException ? e : e.getCause();
-    return found instanceof ForebayException ? ((ForebayException) found).kind : "";
+    return found instanceof ForebayException forebay ? forebay.kind : "";
   }
 
   static boolean is(Throwable e, String... kinds) {
@@ -65,12 +65,12 @@ public final class ForebayException extends IOException {
 
   /** Returns the leader's address if the error names it, and otherwise "". */
   static String leaderOf(IOException e) {
-    return e instanceof ForebayException ? ((ForebayException) e).leader : "";
+    return e instanceof ForebayException forebay ? forebay.leader : "";
   }
 
   /** Returns the pause that the server has asked for, or 0. */
   static long retryAfterNanos(IOException e) {
-    return e instanceof ForebayException ? ((ForebayException) e).retryAfterNanos : 0;
+    return e instanceof ForebayException forebay ? forebay.retryAfterNanos : 0;
   }
 
   static IOException of(String kind, String path, String detail) {
@@ -85,28 +85,17 @@ public final class ForebayException extends IOException {
 
   private static IOException of(String kind, String path, String detail, String leader, long retryAfterNanos) {
     ForebayException cause = new ForebayException(kind, path.isEmpty() ? detail : path + ": " + detail, leader, retryAfterNanos);
-    IOException specific;
-    switch (kind) {
-      case "NOT_FOUND":
-        specific = new FileNotFoundException(cause.getMessage());
-        break;
-      case "ALREADY_EXISTS":
-        specific = new FileAlreadyExistsException(path, null, detail);
-        break;
-      case "PERMISSION_DENIED":
-      case "UNAUTHENTICATED":
-        specific = new AccessDeniedException(path, null, detail);
-        break;
-      case "NOT_DIRECTORY":
-        specific = new NotDirectoryException(path);
-        break;
-      case "NOT_EMPTY":
-        specific = new DirectoryNotEmptyException(path);
-        break;
-      default:
-        return cause;
+    IOException specific = switch (kind) {
+      case "NOT_FOUND" -> new FileNotFoundException(cause.getMessage());
+      case "ALREADY_EXISTS" -> new FileAlreadyExistsException(path, null, detail);
+      case "PERMISSION_DENIED", "UNAUTHENTICATED" -> new AccessDeniedException(path, null, detail);
+      case "NOT_DIRECTORY" -> new NotDirectoryException(path);
+      case "NOT_EMPTY" -> new DirectoryNotEmptyException(path);
+      default -> cause;
+    };
+    if (specific != cause) {
+      specific.initCause(cause);
     }
-    specific.initCause(cause);
     return specific;
   }
 

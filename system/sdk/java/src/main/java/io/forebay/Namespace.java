@@ -32,15 +32,8 @@ final class Namespace {
   private static final int MAX_WORKERS = 8;
   private static final long SYNC_NEVER = -1;
 
-  private static final class Grant {
-    final SnapshotGrant message;
-    final long asked; // the start of its lease
-
-    Grant(SnapshotGrant message, long asked) {
-      this.message = message;
-      this.asked = asked;
-    }
-  }
+  /** A grant, with the start of its lease. */
+  private record Grant(SnapshotGrant message, long asked) {}
 
   private final Masters masters;
   private final Map<String, Grant> grants = new ConcurrentHashMap<>(); // by DIR/.snapshot/NAME
@@ -81,16 +74,12 @@ final class Namespace {
   }
 
   private static String pathOf(Operation.Builder operation) {
-    switch (operation.getKindCase()) {
-      case GET_STATUS:
-        return operation.getGetStatus().getPath();
-      case LIST_STATUS:
-        return operation.getListStatus().getPath();
-      case GET_USAGE:
-        return operation.getGetUsage().getPath();
-      default:
-        return operation.getRouteRead().getFile().getSnapshot().getPath();
-    }
+    return switch (operation.getKindCase()) {
+      case GET_STATUS -> operation.getGetStatus().getPath();
+      case LIST_STATUS -> operation.getListStatus().getPath();
+      case GET_USAGE -> operation.getGetUsage().getPath();
+      default -> operation.getRouteRead().getFile().getSnapshot().getPath();
+    };
   }
 
   /** Executes an operation that a symbolic link has led into a snapshot. It modifies operation. */

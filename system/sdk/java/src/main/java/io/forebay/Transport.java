@@ -35,6 +35,13 @@ import java.util.concurrent.TimeoutException;
 
 /** Keeps one connection to each server. It is safe for concurrent use. */
 final class Transport implements Closeable {
+  static {
+    // The jar has no native libraries, and Java prints a warning if Netty looks for them. Shading
+    // renames these properties, so they do not affect a program's own Netty.
+    System.setProperty("io.grpc.netty.shaded.io.netty.transport.noNative", "true");
+    System.setProperty("io.grpc.netty.shaded.io.netty.handler.ssl.noOpenSsl", "true");
+  }
+
   private static final int MAX_MESSAGE_BYTES = 16 << 20;
   private static final int WINDOW_BYTES = 8 << 20;
   private static final int CONNECT_MILLIS = 10_000;

@@ -1,8 +1,8 @@
 package io.forebay;
 
-import static org.junit.Assert.assertArrayEquals;
-import static org.junit.Assert.assertThrows;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
 import java.lang.management.BufferPoolMXBean;
@@ -13,9 +13,9 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.Random;
 import java.util.UUID;
-import org.junit.After;
-import org.junit.Before;
-import org.junit.Test;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
 
 /** Checks that calls which end early free their direct buffers, and that open streams share a limit. */
 public class DirectMemoryTest {
@@ -29,7 +29,7 @@ public class DirectMemoryTest {
     void run() throws IOException;
   }
 
-  @Before
+  @BeforeEach
   public void createFile() throws IOException {
     client = new ForebayClient(new Options());
     try (FileOutput out = client.create(path, 0644)) {
@@ -37,7 +37,7 @@ public class DirectMemoryTest {
     }
   }
 
-  @After
+  @AfterEach
   public void closeClient() throws IOException {
     client.close();
   }
@@ -57,7 +57,7 @@ public class DirectMemoryTest {
     }
 
     long grown = directBytes() - before;
-    assertTrue("direct memory has grown by " + grown / MIB + " MiB", grown < ROUNDS * MIB / 2);
+    assertTrue(grown < ROUNDS * MIB / 2, "direct memory has grown by " + grown / MIB + " MiB");
   }
 
   /** Returns a stream that has received data beyond its position. */
@@ -86,7 +86,7 @@ public class DirectMemoryTest {
         assertThrows(IOException.class, () -> in.read(0, ByteBuffer.allocate(4 * MIB)));
         assertThrows(IOException.class, in::readAllBytes);
       }
-      assertTrue("the interrupt was lost", Thread.interrupted());
+      assertTrue(Thread.interrupted(), "the interrupt was lost");
     });
   }
 
@@ -113,10 +113,10 @@ public class DirectMemoryTest {
       streams.add(openWithReadahead());
     }
     long grown = directBytes() - before;
-    assertTrue("direct memory has grown by " + grown / MIB + " MiB", grown < 128 * MIB);
+    assertTrue(grown < 128 * MIB, "direct memory has grown by " + grown / MIB + " MiB");
 
     byte[] rest = Arrays.copyOfRange(data, 3 * MIB / 2, data.length);
-    assertArrayEquals(rest, streams.get(streams.size() - 1).readAllBytes());
+    assertArrayEquals(rest, streams.getLast().readAllBytes());
     streams.forEach(FileInput::close);
   }
 

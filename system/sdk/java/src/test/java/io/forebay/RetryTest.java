@@ -1,12 +1,12 @@
 package io.forebay;
 
-import static org.junit.Assert.assertThrows;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.forebay.proto.ErrorKind;
 import java.io.IOException;
 import java.time.Duration;
-import org.junit.Test;
+import org.junit.jupiter.api.Test;
 
 /** Checks the pace of retries. It asserts only what a slow machine cannot break. */
 public class RetryTest {
@@ -20,7 +20,7 @@ public class RetryTest {
         retry.await(ForebayException.of(error.build()));
       }
     });
-    assertTrue(last.toString(), ForebayException.is(last, "DEADLINE_EXCEEDED"));
+    assertTrue(ForebayException.is(last, "DEADLINE_EXCEEDED"), last.toString());
   }
 
   @Test
@@ -54,7 +54,7 @@ public class RetryTest {
     }
 
     double seconds = (System.nanoTime() - began) / 1e9;
-    assertTrue(allowed + " retries", allowed >= 16 && allowed <= 16 + seconds);
+    assertTrue(allowed >= 16 && allowed <= 16 + seconds, allowed + " retries");
     budget.record(true);
     assertTrue(budget.take());
   }

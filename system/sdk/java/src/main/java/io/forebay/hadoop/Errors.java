@@ -45,26 +45,16 @@ final class Errors {
   }
 
   static IOException convert(Path path, IOException e) {
-    IOException converted;
-    switch (ForebayException.kindOf(e)) {
-      case "ALREADY_EXISTS":
-      case "IS_DIRECTORY":
-        converted = new FileAlreadyExistsException(e.getMessage());
-        break;
-      case "PERMISSION_DENIED":
-      case "UNAUTHENTICATED":
-        converted = new AccessControlException(e.getMessage());
-        break;
-      case "NOT_DIRECTORY":
-        converted = new ParentNotDirectoryException(e.getMessage());
-        break;
-      case "NOT_EMPTY":
-        converted = new PathIsNotEmptyDirectoryException(path.toString());
-        break;
-      default:
-        return e;
+    IOException converted = switch (ForebayException.kindOf(e)) {
+      case "ALREADY_EXISTS", "IS_DIRECTORY" -> new FileAlreadyExistsException(e.getMessage());
+      case "PERMISSION_DENIED", "UNAUTHENTICATED" -> new AccessControlException(e.getMessage());
+      case "NOT_DIRECTORY" -> new ParentNotDirectoryException(e.getMessage());
+      case "NOT_EMPTY" -> new PathIsNotEmptyDirectoryException(path.toString());
+      default -> e;
+    };
+    if (converted != e) {
+      converted.initCause(e instanceof ForebayException ? e : e.getCause());
     }
-    converted.initCause(e instanceof ForebayException ? e : e.getCause());
     return converted;
   }
 

@@ -1,10 +1,10 @@
 package io.forebay.hadoop;
 
-import static org.junit.Assert.assertArrayEquals;
-import static org.junit.Assert.assertEquals;
-import static org.junit.Assert.assertFalse;
-import static org.junit.Assert.assertThrows;
-import static org.junit.Assert.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.forebay.Options;
 import java.io.IOException;
@@ -25,7 +25,6 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.stream.Collectors;
 import org.apache.hadoop.conf.Configuration;
 import org.apache.hadoop.fs.BlockLocation;
 import org.apache.hadoop.fs.ContentSummary;
@@ -42,8 +41,8 @@ import org.apache.hadoop.fs.Trash;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.AccessControlException;
 import org.apache.hadoop.test.GenericTestUtils.LogCapturer;
-import org.junit.After;
-import org.junit.Test;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
 import org.slf4j.LoggerFactory;
 
 /** What the contract tests leave out: write types, locations, permissions, credentials and failures. */
@@ -63,7 +62,7 @@ public class ClusterTest {
     return fs;
   }
 
-  @After
+  @AfterEach
   public void removeFiles() throws IOException {
     fileSystem().delete(home, true);
     for (FileSystem fs : opened) {
@@ -146,7 +145,7 @@ public class ClusterTest {
         write(fs.create(path), new byte[] {1});
         write(fs.create(path), Arrays.copyOf(data, size));
         write(fs.append(path), Arrays.copyOfRange(data, size, size + 4));
-        assertArrayEquals(path.toString(), data, read(fs, path));
+        assertArrayEquals(data, read(fs, path), path.toString());
       }
     }
   }
@@ -196,7 +195,7 @@ public class ClusterTest {
       assertArrayEquals(block.getHosts(), block.getCachedHosts());
       located.add(String.join(" ", block.getNames()));
     }
-    assertEquals(control("holders?path=" + path).lines().map(String::strip).collect(Collectors.toList()), located);
+    assertEquals(control("holders?path=" + path).lines().map(String::strip).toList(), located);
     assertEquals(2, fs.getFileBlockLocations(path, MIB - 1, 2).length);
   }
 
@@ -329,7 +328,7 @@ public class ClusterTest {
     }
     assertThrows(AccessControlException.class, () -> fileSystem("certs", certs.toString(), "token", "wrong.token").exists(path));
     IOException e = assertThrows(IOException.class, () -> fileSystem("cluster", "other", "timeout", "2s").exists(path));
-    assertTrue(e.getMessage(), e.getMessage().contains("spiffe://other/master"));
+    assertTrue(e.getMessage().contains("spiffe://other/master"), e.getMessage());
     Files.delete(ca);
     Files.delete(certs);
   }

@@ -19,6 +19,7 @@ import org.apache.hadoop.fs.contract.AbstractContractSetTimesTest;
 import org.apache.hadoop.fs.contract.AbstractContractUnbufferTest;
 import org.apache.hadoop.fs.contract.AbstractContractVectoredReadTest;
 import org.apache.hadoop.fs.contract.AbstractFSContract;
+import org.junit.jupiter.api.Test;
 
 /**
  * Hadoop's file system contract tests, against the cluster that "make test-java" starts. The suites
@@ -66,6 +67,7 @@ public final class HadoopContracts {
 
   public static class CreateTest extends AbstractContractCreateTest {
     /** As in an object store, a new file cannot be opened before it is closed. */
+    @Test
     @Override
     public void testSyncable() throws Throwable {
       getContract().getConf().setBoolean("fs.contract.is-blobstore", true);
