@@ -14,9 +14,9 @@ LDFLAGS := -w -X github.com/forebay/forebay/system/version.Version=$(VERSION)
 INSTALL := .ci/install
 
 # These tools have too many dependencies to share .ci/tools/go.mod, so their versions are pinned here.
-GOLANGCI  := $(BIN)/golangci-lint-2.12.2
+GOLANGCI  := $(BIN)/golangci-lint-v2.16.0
 BUF       := $(BIN)/buf-1.66.0
-CSI_SANITY := $(BIN)/csi-sanity-v5.6.0
+CSI_SANITY := $(BIN)/csi-sanity-v5.7.0
 PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
 # Everything is built as a release is: see docs/decisions/2026-12-29-no-cgo.md. make lint runs go vet, so go test need not.
@@ -190,10 +190,10 @@ WITH_SDK = $(INSTALL)/sdk $(BIN)/sdk $(@:test-%=%) && FOREBAY_SDKS=$(BIN)/sdk $(
 test-python: ## Test the Python client with fsspec's suite, pandas, DuckDB, PyTorch and others. Needs Python.
 	$(WITH_SDK) TestPython
 
-test-java: ## Test the Java client, and run Hadoop's file system contract tests. Needs Java 11 or later and Maven.
+test-java: ## Test the Java client, and run Hadoop's file system contract tests. Needs Java and Maven.
 	$(WITH_SDK) TestJava
 
-test-spark: ## Run queries with PySpark on forebay:// and s3a://. Needs Java 17, Maven and Python.
+test-spark: ## Run queries with PySpark on forebay:// and s3a://. Needs Java, Maven and Python.
 	$(WITH_SDK) TestSpark
 
 WITH_CLIENTS = $(INSTALL)/clients $(BIN)/clients $(@:test-%=%) && FOREBAY_CLIENTS=$(BIN)/clients $(SUITE) ./system/gateway -run
@@ -201,7 +201,7 @@ WITH_CLIENTS = $(INSTALL)/clients $(BIN)/clients $(@:test-%=%) && FOREBAY_CLIENT
 test-s3: ## Test the S3 gateway with six clients and versitygw's suite. Needs Python and micromamba.
 	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite|TestS3SyncAfterBucket'
 
-test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java 11 or later, and Maven.
+test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java and Maven.
 	$(WITH_CLIENTS) TestHadoop
 
 test-rest: ## Check the REST API against its description with schemathesis. Needs Python.
@@ -234,7 +234,7 @@ test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and 
 	$(INSTALL)/stores $(BIN)/stores
 	FOREBAY_STORES=$(BIN)/stores $(SUITE) $(call tagged,integration,./system/ufs/drivers)
 
-test-huggingface: ## Load a model from huggingface.co with transformers, through a FUSE mount. Needs root and micromamba, and downloads 1 GB.
+test-huggingface: ## Load a model from huggingface.co with transformers, through a FUSE mount. Needs root and Python, and downloads 4 GB.
 	$(INSTALL)/debian fuse3
 	$(INSTALL)/transformers $(BIN)/transformers
 	FOREBAY_TRANSFORMERS=$(BIN)/transformers/bin/python $(SUITE) ./cmd/forebay -run TestHuggingFace
@@ -379,8 +379,10 @@ $(BIN)/protoc-gen-go-vtproto: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ github.com/planetscale/vtprotobuf/cmd/protoc-gen-go-vtproto
 $(BIN)/gotestsum: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ gotest.tools/gotestsum
+# The linter must be built with a Go that is as new as go.mod asks for, and conda-forge's is not.
 $(BIN)/golangci-lint-%:
-	$(INSTALL)/go-tool $@ github.com/golangci/golangci-lint/v2/cmd/golangci-lint $*
+	GOBIN=$(BIN) $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$*
+	mv $(BIN)/golangci-lint $@
 $(BIN)/buf-%:
 	$(INSTALL)/go-tool $@ github.com/bufbuild/buf/cmd/buf $*
 $(BIN)/csi-sanity-%:

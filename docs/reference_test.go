@@ -82,7 +82,7 @@ var (
 	subcommandList = regexp.MustCompile(`Available Commands:\n((?:  .*\n)+)`)
 	helpTopic      = regexp.MustCompile(`Additional help topics:\n  \S+ (\S+)`)
 	// boilerplate matches the parts of a help text that the root command's help already covers.
-	boilerplate = regexp.MustCompile(`\nGlobal Flags:\n(?:  .*\n)+|\nUse ".* --help".*\n|  -h, --help .*\n`)
+	boilerplate = regexp.MustCompile(`\nGlobal Flags:\n(?:  .*\n)+|\nUse ".* --help".*\n|  -h, --help.*\n`)
 )
 
 // commandSections writes the help of the command at path, followed by that of its subcommands.

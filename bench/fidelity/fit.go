@@ -3,6 +3,7 @@ package fidelity
 import (
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"time"
 
@@ -351,11 +352,7 @@ func (f *fitter) distance() float64 {
 func copyOf(m *model.Model) *model.Model {
 	c := *m
 	c.Methods, c.Operations = map[string]model.Method{}, map[string]model.Operation{}
-	for name, x := range m.Methods {
-		c.Methods[name] = x
-	}
-	for name, x := range m.Operations {
-		c.Operations[name] = x
-	}
+	maps.Copy(c.Methods, m.Methods)
+	maps.Copy(c.Operations, m.Operations)
 	return &c
 }

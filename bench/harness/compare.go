@@ -3,6 +3,7 @@ package harness
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -80,9 +81,7 @@ func Compare(before, after *Result, o CompareOptions) ([]Change, error) {
 	}
 
 	main := after.mainMetrics()
-	for name, metric := range before.mainMetrics() {
-		main[name] = metric
-	}
+	maps.Copy(main, before.mainMetrics())
 
 	var changes []Change
 	for _, k := range order {

@@ -2,6 +2,7 @@ package harness
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"slices"
@@ -36,9 +37,7 @@ func ProcessesOf(c *testcluster.Cluster) Processes {
 // over the processes of one name. A name is left out if one of its processes has exited.
 func Watch(others Processes) (stop func(m Metrics)) {
 	all, before := Processes{generatorProcess: {os.Getpid()}}, map[int]time.Duration{}
-	for name, pids := range others {
-		all[name] = pids
-	}
+	maps.Copy(all, others)
 
 	for _, pids := range all {
 		for _, pid := range pids {

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"path"
 	"path/filepath"
@@ -396,9 +397,7 @@ func (b *Testbed) Watch(in *Instance) (stop func(harness.Metrics)) {
 // WatchStore is like Watch for processes that use the embedded store.
 func (b *Testbed) WatchStore(others harness.Processes) (stop func(harness.Metrics)) {
 	all := harness.Processes{"store": {b.store.PID}}
-	for name, pids := range others {
-		all[name] = pids
-	}
+	maps.Copy(all, others)
 
 	before, _ := b.store.Counts() // If the store has stopped, the second call fails too.
 	stopProcesses := harness.Watch(all)

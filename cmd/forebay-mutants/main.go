@@ -148,7 +148,7 @@ func selectMutants(all []*mutant, only string) ([]*mutant, error) {
 	}
 
 	var chosen []*mutant
-	for _, name := range strings.Split(only, ",") {
+	for name := range strings.SplitSeq(only, ",") {
 		before := len(chosen)
 		prefix, many := strings.CutSuffix(name, "*")
 		for _, m := range all {

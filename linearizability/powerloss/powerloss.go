@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -301,8 +302,8 @@ func restore(path string) error {
 		return err
 	}
 
-	for i := len(records) - 1; i >= 0; i-- {
-		if _, err := f.WriteAt(records[i].old, records[i].offset); err != nil {
+	for _, record := range slices.Backward(records) {
+		if _, err := f.WriteAt(record.old, record.offset); err != nil {
 			return errors.Join(err, f.Close())
 		}
 	}

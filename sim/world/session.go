@@ -69,8 +69,8 @@ func (x *session) remove(k *call) { x.calls = without(x.calls, k) }
 // without removes k from calls, preserving their order. It searches backward, because most calls
 // are short-lived.
 func without(calls []*call, k *call) []*call {
-	for i := len(calls) - 1; i >= 0; i-- {
-		if calls[i] == k {
+	for i, call := range slices.Backward(calls) {
+		if call == k {
 			return slices.Delete(calls, i, i+1)
 		}
 	}

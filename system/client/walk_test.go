@@ -121,7 +121,7 @@ func TestWalkFromNothing(t *testing.T) {
 // passes the error to the WalkFunc.
 func TestWalkEndsWithItsContext(t *testing.T) {
 	files := map[string]*pb.FileStatus{"/": directory("/")}
-	for _, name := range strings.Split("abcdefgh", "") {
+	for name := range strings.SplitSeq("abcdefgh", "") {
 		files["/"+name] = &pb.FileStatus{Path: "/" + name}
 	}
 

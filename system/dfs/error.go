@@ -128,8 +128,7 @@ func Wrap(err error, op, path string) error {
 		return nil
 	}
 
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		if e.Op == op && e.Path == path {
 			return err
 		}
@@ -177,8 +176,7 @@ func RetryAfter(err error) time.Duration {
 
 // DetailOf returns the Detail of an Error, or the text of any other error. err must not be nil.
 func DetailOf(err error) string {
-	var e *Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*Error](err); ok {
 		return e.Detail
 	}
 	return err.Error()

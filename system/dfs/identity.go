@@ -1,5 +1,7 @@
 package dfs
 
+import "slices"
+
 // Identity is the user and groups on whose behalf a request is made. The masters accept it only
 // if it matches the caller's credential, or if the caller's role may impersonate users. The zero
 // value stands for the owner of the credential.
@@ -24,12 +26,7 @@ func (id Identity) Superuser(owner string) bool { return id.User == "root" || id
 
 // MemberOf reports whether id belongs to group.
 func (id Identity) MemberOf(group string) bool {
-	for _, g := range id.Groups {
-		if g == group {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(id.Groups, group)
 }
 
 // Scope restricts an access key or token to a part of what its user may do. It binds the superuser

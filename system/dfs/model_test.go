@@ -150,7 +150,7 @@ func TestParsePathAgainstModel(t *testing.T) {
 		text := string(b)
 		want := "/"
 		good := strings.HasPrefix(text, "/")
-		for _, part := range strings.Split(text, "/") {
+		for part := range strings.SplitSeq(text, "/") {
 			if part == "" {
 				continue
 			}

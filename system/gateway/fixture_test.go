@@ -180,8 +180,7 @@ func (f *fixture) holds(path string, want []byte) {
 
 // codeOf returns the S3 error code of err, its text if it has none, or "" for nil.
 func codeOf(err error) string {
-	var api smithy.APIError
-	if errors.As(err, &api) {
+	if api, ok := errors.AsType[smithy.APIError](err); ok {
 		return api.ErrorCode()
 	} else if err != nil {
 		return err.Error()

@@ -86,7 +86,7 @@ func TestDistinct(t *testing.T) {
 		"/a / /b/*":        "/",
 	} {
 		var roots []*proto.JobRoot
-		for _, text := range strings.Fields(given) {
+		for text := range strings.FieldsSeq(given) {
 			root := &proto.JobRoot{Path: text}
 			if IsPattern(text) {
 				root, _ = RootOf(text)

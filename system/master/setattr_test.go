@@ -50,8 +50,6 @@ func opMode(p string, mode uint32, recursive bool) *proto.Operation {
 	return opSet(p, &proto.SetAttribute{Mode: &mode, Recursive: recursive})
 }
 
-func ptr[T any](v T) *T { return &v }
-
 // TestAttributesSentToStore checks that only the mode, owner, group and time of persisted files are
 // sent to the under store.
 func TestAttributesSentToStore(t *testing.T) {
@@ -60,24 +58,24 @@ func TestAttributesSentToStore(t *testing.T) {
 		op   *proto.SetAttribute
 		want []string
 	}{
-		"mode":   {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, []string{"f"}},
-		"owner":  {"/m/f", &proto.SetAttribute{Owner: ptr("bob")}, []string{"f"}},
-		"group":  {"/m/f", &proto.SetAttribute{Group: ptr("staff")}, []string{"f"}},
-		"time":   {"/m/f", &proto.SetAttribute{ModTime: ptr(int64(5))}, []string{"f"}},
-		"pinned": {"/m/f", &proto.SetAttribute{Pinned: ptr(true)}, nil},
+		"mode":   {"/m/f", &proto.SetAttribute{Mode: new(uint32(0o600))}, []string{"f"}},
+		"owner":  {"/m/f", &proto.SetAttribute{Owner: new("bob")}, []string{"f"}},
+		"group":  {"/m/f", &proto.SetAttribute{Group: new("staff")}, []string{"f"}},
+		"time":   {"/m/f", &proto.SetAttribute{ModTime: new(int64(5))}, []string{"f"}},
+		"pinned": {"/m/f", &proto.SetAttribute{Pinned: new(true)}, nil},
 		"replication": {
-			"/m/f", &proto.SetAttribute{ReplicationMin: ptr(int32(2)), ReplicationMax: ptr(int32(3))}, nil,
+			"/m/f", &proto.SetAttribute{ReplicationMin: new(int32(2)), ReplicationMax: new(int32(3))}, nil,
 		},
-		"mode and pinned":  {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Pinned: ptr(true)}, []string{"f"}},
-		"a directory":      {"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{"d"}},
-		"unpersisted":      {"/m/cached", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
-		"the mount's root": {"/m", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, []string{""}},
-		"no mount":         {"/", &proto.SetAttribute{Mode: ptr[uint32](0o700)}, nil},
-		"read-only":        {"/ro/f", &proto.SetAttribute{Mode: ptr[uint32](0o600)}, nil},
+		"mode and pinned":  {"/m/f", &proto.SetAttribute{Mode: new(uint32(0o600)), Pinned: new(true)}, []string{"f"}},
+		"a directory":      {"/m/d", &proto.SetAttribute{Mode: new(uint32(0o700))}, []string{"d"}},
+		"unpersisted":      {"/m/cached", &proto.SetAttribute{Mode: new(uint32(0o600))}, nil},
+		"the mount's root": {"/m", &proto.SetAttribute{Mode: new(uint32(0o700))}, []string{""}},
+		"no mount":         {"/", &proto.SetAttribute{Mode: new(uint32(0o700))}, nil},
+		"read-only":        {"/ro/f", &proto.SetAttribute{Mode: new(uint32(0o600))}, nil},
 		"children first": {
-			"/m/d", &proto.SetAttribute{Mode: ptr[uint32](0o700), Recursive: true}, []string{"d/a", "d/b", "d"},
+			"/m/d", &proto.SetAttribute{Mode: new(uint32(0o700)), Recursive: true}, []string{"d/a", "d/b", "d"},
 		},
-		"a file, recursive": {"/m/f", &proto.SetAttribute{Mode: ptr[uint32](0o600), Recursive: true},
+		"a file, recursive": {"/m/f", &proto.SetAttribute{Mode: new(uint32(0o600)), Recursive: true},
 			[]string{"f"}},
 	} {
 		testenv.RunVirtual(t, name, func(t *testing.T) {
@@ -123,8 +121,8 @@ func testRejectedAttributesSkipStore(t *testing.T) {
 
 	for name, op := range map[string]*proto.Operation{
 		"mode":                   opMode("/m/d/f", 0o777, false),
-		"owner":                  opSet("/m/d/f", &proto.SetAttribute{Owner: ptr("bob")}),
-		"time":                   opSet("/m/d/f", &proto.SetAttribute{ModTime: ptr(int64(1))}),
+		"owner":                  opSet("/m/d/f", &proto.SetAttribute{Owner: new("bob")}),
+		"time":                   opSet("/m/d/f", &proto.SetAttribute{ModTime: new(int64(1))}),
 		"recursive":              opMode("/m/d", 0o777, true),
 		"mount point, recursive": opMode("/m", 0o777, true),
 	} {
@@ -142,7 +140,7 @@ func testRejectedAttributesSkipStore(t *testing.T) {
 		"missing, recursive": {opMode("/m/none", 0o600, true), dfs.NotFound},
 		"below a file":       {opMode("/m/d/f/x", 0o600, false), dfs.NotDirectory},
 		"minimum above maximum": {
-			opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: ptr(int32(3)), ReplicationMax: ptr(int32(2))}),
+			opSet("/m/d/f", &proto.SetAttribute{ReplicationMin: new(int32(3)), ReplicationMax: new(int32(2))}),
 			dfs.InvalidArgument,
 		},
 	} {

@@ -103,8 +103,7 @@ func FromStatus(err error) error {
 		return nil
 	}
 
-	var known *dfs.Error
-	if errors.As(err, &known) {
+	if _, ok := errors.AsType[*dfs.Error](err); ok {
 		return err
 	}
 

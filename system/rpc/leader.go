@@ -124,8 +124,7 @@ func (f *LeaderFinder) Failed(address, hint string) {
 
 // LeaderHint returns the leader's address if err names it, and "" otherwise.
 func LeaderHint(err error) string {
-	var e *dfs.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*dfs.Error](err); ok {
 		return e.Leader
 	}
 	return ""

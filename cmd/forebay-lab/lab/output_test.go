@@ -17,8 +17,8 @@ import (
 func row(t *testing.T, table, name string) string {
 	t.Helper()
 	for line := range strings.Lines(table) {
-		if strings.HasPrefix(line, name) {
-			return strings.Join(strings.Fields(strings.TrimPrefix(line, name)), " ")
+		if after, ok := strings.CutPrefix(line, name); ok {
+			return strings.Join(strings.Fields(after), " ")
 		}
 	}
 	t.Errorf("no line starts with %q in\n%s", name, table)

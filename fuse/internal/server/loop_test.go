@@ -21,7 +21,7 @@ func TestReadersComeAndGo(t *testing.T) {
 	r.watching = true
 	r.parked = maxParked // Pretend that idle goroutines exist, so that adding a reader only signals r.wake.
 	all, echo := []*reader{{}, {}, {}}, &fuse.InHeader{Opcode: opEcho}
-	for turn := 0; turn < 1000; turn++ {
+	for turn := range 1000 {
 		i := turn % len(all)
 		r.begin(all[i], echo)
 		if reads, spare := r.finish(all[i], opEcho, true, nil); spare {

@@ -17,13 +17,13 @@ func keysOf(t reflect.Type) (keys []string) {
 		return nil
 	}
 
-	for i := range t.NumField() {
-		key, option, _ := strings.Cut(t.Field(i).Tag.Get("yaml"), ",")
+	for field := range t.Fields() {
+		key, option, _ := strings.Cut(field.Tag.Get("yaml"), ",")
 		if key != "" && key != "-" {
 			keys = append(keys, key)
 		}
 		if key != "-" || option != "" {
-			keys = append(keys, keysOf(t.Field(i).Type)...)
+			keys = append(keys, keysOf(field.Type)...)
 		}
 	}
 	return keys

@@ -141,6 +141,6 @@ def test_parquet():
     want = sum(range(3, n, 4))
     for table in ("duckdb", "arrow"):
         query = f"select sum(id) from read_parquet('s3://data/tables/{table}/*/*.parquet') where part = 3"
-        assert db.sql(query).fetchone() == (want,)
+        assert db.sql(query).fetchall() == [(want,)]
         dataset = pyarrow.dataset.dataset("data/tables/" + table, filesystem=fs, partitioning="hive")
         assert sum(dataset.to_table(filter=pyarrow.dataset.field("part") == 3)["id"].to_pylist()) == want

@@ -249,7 +249,7 @@ func (t *attempt) protectsNothing(ctx context.Context, dir *dfs.FileStatus) bool
 	if dir.Owner != t.c.Identity().User || !isPublic(dir) || dir.Xattr[dfs.ACLXattr] != nil {
 		return false
 	}
-	for range t.c.List(ctx, string(dir.Path)) {
+	for range t.c.List(ctx, string(dir.Path)) { //nolint:errcheck // An error counts as an entry.
 		return false
 	}
 	return true

@@ -256,7 +256,7 @@ func (t *attempt) moveLimits(ctx context.Context, dir dfs.Path) error {
 
 // looksEmpty reports whether a fresh listing of dir succeeds, and has no entries.
 func (t *attempt) looksEmpty(ctx context.Context, dir dfs.Path) bool {
-	for range t.c.List(ctx, string(dir), fresh) {
+	for range t.c.List(ctx, string(dir), fresh) { //nolint:errcheck // An error counts as an entry.
 		return false
 	}
 	return true

@@ -96,8 +96,7 @@ func Restore(config Config, backup io.Reader) (uint64, error) {
 	if err := config.unpack(fs, index, stream); err != nil {
 		// Removing dir is safe, because it was empty before the restore.
 		err = errors.Join(err, fs.RemoveAll(dir))
-		var disk syscall.Errno
-		if errors.As(err, &disk) {
+		if _, ok := errors.AsType[syscall.Errno](err); ok {
 			return 0, diskError(err, op, dir)
 		}
 		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "the backup is damaged or truncated: %v", err)

@@ -195,7 +195,7 @@ func TestRestoreDirectoryStates(t *testing.T) {
 		"a snapshot alone":             {"snapshots/1/state/a", false, true},
 	} {
 		fs, files := fileSystem{vfs.NewMem()}, map[string][]byte{}
-		for _, f := range strings.Fields(c.files) {
+		for f := range strings.FieldsSeq(c.files) {
 			files[f] = nil
 		}
 

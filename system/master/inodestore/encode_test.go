@@ -41,11 +41,11 @@ func TestRecordSize(t *testing.T) {
 // encoded.
 func fill(rng *rand.Rand, n *Inode) {
 	v := reflect.ValueOf(n).Elem()
-	for i := range v.NumField() {
+	for _, field := range v.Fields() {
 		if rng.IntN(3) == 0 {
 			continue
 		}
-		fillField(rng, v.Field(i))
+		fillField(rng, field)
 	}
 	n.Type %= dfs.TypeSpecial + 1
 }

@@ -271,8 +271,7 @@ func (b *bucket) Delete(ctx context.Context, key, version string) error {
 
 // statusOf returns the HTTP status of an error, or 0.
 func statusOf(err error) int {
-	var r *azcore.ResponseError
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*azcore.ResponseError](err); ok {
 		return r.StatusCode
 	}
 	return 0

@@ -219,8 +219,7 @@ func (b *bucket) Delete(ctx context.Context, key, version string) error {
 
 // statusOf returns the HTTP status of an error, or 0.
 func statusOf(err error) int {
-	var r *googleapi.Error
-	if errors.As(err, &r) {
+	if r, ok := errors.AsType[*googleapi.Error](err); ok {
 		return r.Code
 	}
 	return 0

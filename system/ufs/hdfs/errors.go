@@ -52,8 +52,7 @@ var (
 func classify(err error) (dfs.Kind, string) {
 	var own *dfs.Error
 	var remote hdfs.Error
-	var wrapper *os.PathError
-	if errors.As(err, &wrapper) {
+	if wrapper, ok := errors.AsType[*os.PathError](err); ok {
 		err = wrapper.Err
 	}
 

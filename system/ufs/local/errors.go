@@ -46,8 +46,7 @@ func convert(err error, op, path string) error {
 		return nil
 	}
 
-	var already *dfs.Error
-	if errors.As(err, &already) {
+	if _, ok := errors.AsType[*dfs.Error](err); ok {
 		return err
 	}
 
@@ -74,8 +73,7 @@ func classify(err error) (dfs.Kind, string) {
 
 // cause returns err's message without the path that package os adds.
 func cause(err error) string {
-	var p *fs.PathError
-	if errors.As(err, &p) {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err.Error()
 	}
 	return err.Error()

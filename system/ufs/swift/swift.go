@@ -250,8 +250,7 @@ func (b *bucket) Get(ctx context.Context, key string, offset, length int64) (io.
 
 // statusOf returns the HTTP status of an error, or 0.
 func statusOf(err error) int {
-	var e *swift.Error
-	if errors.As(err, &e) {
+	if e, ok := errors.AsType[*swift.Error](err); ok {
 		return e.StatusCode
 	}
 	return 0

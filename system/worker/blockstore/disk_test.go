@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -63,10 +64,8 @@ func failing(err error, part string, kinds ...errorfs.OpKind) func(errorfs.Op) e
 			return nil
 		}
 
-		for _, k := range kinds {
-			if op.Kind == k {
-				return err
-			}
+		if slices.Contains(kinds, op.Kind) {
+			return err
 		}
 
 		if len(kinds) == 0 {

@@ -151,6 +151,7 @@ func (t *trial) storeContents() map[string]bool {
 	ctx := context.Background() // Direct access never blocks or fails.
 	contents := map[string]bool{}
 	for dirs := []string{""}; len(dirs) > 0; dirs = dirs[1:] {
+		//nolint:errcheck // See above.
 		for e := range t.store.List(ctx, strings.TrimPrefix(dirs[0], "/"), "") {
 			p := dirs[0] + "/" + e.Name
 			if e.Dir {

@@ -9,6 +9,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"maps"
 	"net/http"
 	"strings"
 	"time"
@@ -258,9 +259,7 @@ func headersFor(status int) http.Header {
 // Fail responds with err.
 func Fail(w http.ResponseWriter, err error) {
 	p := problem(err)
-	for name, values := range headersFor(p.Status) {
-		w.Header()[name] = values
-	}
+	maps.Copy(w.Header(), headersFor(p.Status))
 	w.Header().Del("Content-Length")
 	w.Header().Del("Content-Disposition")
 	w.Header().Set("Content-Type", problemType)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/versity/versitygw/backend"
-	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -53,8 +52,8 @@ var errNotModified = s3err.GetAPIError(s3err.ErrNotModified)
 // RFC 9110, section 13.2.2. Like S3, it ignores dates that are invalid or in the future.
 func evaluateRead(ctx context.Context, prefix string, s *dfs.FileStatus) error {
 	c := conditions{header(ctx, prefix+"If-Match"), header(ctx, prefix+"If-None-Match")}
-	ifModified := utils.ParsePreconditionDateHeader(text(header(ctx, prefix+"If-Modified-Since")))
-	ifUnmodified := utils.ParsePreconditionDateHeader(text(header(ctx, prefix+"If-Unmodified-Since")))
+	ifModified := pastDate(text(header(ctx, prefix+"If-Modified-Since")))
+	ifUnmodified := pastDate(text(header(ctx, prefix+"If-Unmodified-Since")))
 	modified := s.ModTime.Truncate(time.Second) // HTTP dates have whole seconds.
 
 	switch {
@@ -64,6 +63,19 @@ func evaluateRead(ctx context.Context, prefix string, s *dfs.FileStatus) error {
 		return s3err.GetPreconditionFailedErr(s3err.ConditionIfUnmodifiedSince)
 	case c.excludes(s), c.ifNoneMatch == nil && ifModified != nil && !modified.After(*ifModified):
 		return errNotModified
+	}
+	return nil
+}
+
+// dateLayouts are the forms of a date that S3 accepts: those of HTTP, and others with a time zone.
+var dateLayouts = []string{time.RFC1123, time.RFC1123Z, time.RFC850, time.ANSIC}
+
+// pastDate parses a date. It returns nil unless that is valid, and between 1970 and now.
+func pastDate(value string) *time.Time {
+	for _, layout := range dateLayouts {
+		if date, err := time.Parse(layout, value); err == nil && date.Unix() >= 0 && !date.After(time.Now()) {
+			return &date
+		}
 	}
 	return nil
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/base64"
 	"errors"
-	"net/url"
 	"strings"
 	"sync"
 	"time"
@@ -308,32 +307,11 @@ func (l *lister) file(key string, s *dfs.FileStatus) (err error) {
 	return l.add(key, s)
 }
 
-// keyEncoder encodes the keys in a response as the parameter encoding-type asks.
-type keyEncoder types.EncodingType
-
-func encoderOf(ctx context.Context) keyEncoder {
-	if strings.EqualFold(text(parameter(ctx, "encoding-type")), string(types.EncodingTypeUrl)) {
-		return keyEncoder(types.EncodingTypeUrl)
-	}
-	return ""
-}
-
-// encode returns an encoded key.
-func (e keyEncoder) encode(key string) *string {
-	if e != "" {
-		key = strings.NewReplacer("%2F", "/", "+", "%20").Replace(url.QueryEscape(key))
-	}
-	return &key
-}
-
-// optional is like encode, but returns nil for an empty key, which omits its element.
-func (e keyEncoder) optional(key string) *string { return optional(*e.encode(key)) }
-
 // contents returns the objects and prefixes of a page.
-func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Object, prefixes []types.CommonPrefix) {
+func (p page) contents(withOwner bool) (objects []s3response.Object, prefixes []types.CommonPrefix) {
 	for _, s := range p.objects {
 		o := s3response.Object{
-			Key: e.encode(s.key), ETag: new(etagOf(s.FileStatus)), Size: &s.Length, LastModified: new(s.ModTime.UTC()),
+			Key: &s.key, ETag: new(etagOf(s.FileStatus)), Size: &s.Length, LastModified: new(s.ModTime.UTC()),
 			StorageClass: types.ObjectStorageClass(cmp.Or(s.StorageClass, standardClass)),
 		}
 		if c := metadataOf(s.FileStatus).Checksum; c.Value != "" {
@@ -346,7 +324,7 @@ func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Objec
 	}
 
 	for _, prefix := range p.prefixes {
-		prefixes = append(prefixes, types.CommonPrefix{Prefix: e.encode(prefix)})
+		prefixes = append(prefixes, types.CommonPrefix{Prefix: &prefix})
 	}
 	return objects, prefixes
 }
@@ -355,14 +333,11 @@ func (p page) contents(e keyEncoder, withOwner bool) (objects []s3response.Objec
 func (b *store) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3response.ListObjectsResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListObjectsResult, error) {
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), false, int(*in.MaxKeys))
-		e := encoderOf(ctx)
 		out := s3response.ListObjectsResult{
-			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.optional(text(in.Delimiter)),
-			MaxKeys: in.MaxKeys,
-			Marker:  e.encode(text(in.Marker)), NextMarker: e.optional(p.next), IsTruncated: new(p.next != ""),
-			EncodingType: types.EncodingType(e),
+			Name: in.Bucket, Prefix: new(text(in.Prefix)), Delimiter: optional(text(in.Delimiter)), MaxKeys: in.MaxKeys,
+			Marker: new(text(in.Marker)), NextMarker: optional(p.next), IsTruncated: new(p.next != ""),
 		}
-		out.Contents, out.CommonPrefixes = p.contents(e, true)
+		out.Contents, out.CommonPrefixes = p.contents(true)
 		return out, err
 	})
 }
@@ -378,17 +353,14 @@ func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s
 
 		after := max(string(last), text(in.StartAfter))
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), after, len(last) > 0, int(*in.MaxKeys))
-		e := encoderOf(ctx)
 		out = s3response.ListObjectsV2Result{
-			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.optional(text(in.Delimiter)),
-			MaxKeys:    in.MaxKeys,
-			StartAfter: e.optional(text(in.StartAfter)), ContinuationToken: parameter(ctx, "continuation-token"),
+			Name: in.Bucket, Prefix: new(text(in.Prefix)), Delimiter: optional(text(in.Delimiter)), MaxKeys: in.MaxKeys,
+			StartAfter: optional(text(in.StartAfter)), ContinuationToken: parameter(ctx, "continuation-token"),
 			NextContinuationToken: optional(base64.RawURLEncoding.EncodeToString([]byte(p.next))),
 			IsTruncated:           new(p.next != ""), KeyCount: new(int32(len(p.objects) + len(p.prefixes))),
-			EncodingType: types.EncodingType(e),
 		}
 
-		out.Contents, out.CommonPrefixes = p.contents(e, in.FetchOwner != nil && *in.FetchOwner)
+		out.Contents, out.CommonPrefixes = p.contents(in.FetchOwner != nil && *in.FetchOwner)
 		return out, err
 	})
 }
@@ -403,13 +375,11 @@ func (b *store) ListObjectVersions(
 		}
 
 		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), false, int(*in.MaxKeys))
-		e := encoderOf(ctx)
-		objects, prefixes := p.contents(e, true)
+		objects, prefixes := p.contents(true)
 		out := s3response.ListVersionsResult{
-			Name: in.Bucket, Prefix: e.encode(text(in.Prefix)), Delimiter: e.optional(text(in.Delimiter)),
-			MaxKeys:   in.MaxKeys,
-			KeyMarker: e.encode(text(in.KeyMarker)), NextKeyMarker: e.optional(p.next), IsTruncated: new(p.next != ""),
-			VersionIdMarker: in.VersionIdMarker, CommonPrefixes: prefixes, EncodingType: types.EncodingType(e),
+			Name: in.Bucket, Prefix: new(text(in.Prefix)), Delimiter: optional(text(in.Delimiter)), MaxKeys: in.MaxKeys,
+			KeyMarker: new(text(in.KeyMarker)), NextKeyMarker: optional(p.next), IsTruncated: new(p.next != ""),
+			VersionIdMarker: in.VersionIdMarker, CommonPrefixes: prefixes,
 		}
 
 		if p.next != "" {

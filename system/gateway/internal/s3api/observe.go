@@ -63,5 +63,8 @@ func (actionNamer) Send(c fiber.Ctx, _ error, action string, _ int64, _ int) {
 	}
 }
 
+// SendWithBucket does nothing. Only versitygw's RDMA routes call it, and they are off.
+func (actionNamer) SendWithBucket(fiber.Ctx, error, string, int64, int, string) {}
+
 // Close does nothing.
 func (actionNamer) Close() {}

@@ -249,8 +249,7 @@ func (b *store) CompleteMultipartUpload(
 		if err != nil {
 			var statErr error
 			s, statErr = r.c.Stat(r.ctx, string(p))
-			if statErr != nil || text(in.UploadId) == "" ||
-				metadataOf(s).Upload != text(in.UploadId) {
+			if statErr != nil || !completedBy(s, in) {
 				return out, err
 			}
 		}
@@ -266,6 +265,13 @@ func (b *store) CompleteMultipartUpload(
 	return out, "", err
 }
 
+// completedBy reports whether an earlier request with the same upload and parts has written s.
+func completedBy(s *dfs.FileStatus, in *s3.CompleteMultipartUploadInput) bool {
+	id := text(in.UploadId)
+	etag, err := backend.ComputeMultipartETagFromPartETags(id, in.MultipartUpload.Parts)
+	return err == nil && id != "" && metadataOf(s).Upload == id && object.HasETag(s, etag)
+}
+
 // complete writes the object of an upload to p, and removes the upload.
 func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadInput) (*dfs.FileStatus, error) {
 	parts, err := r.listedParts(u, in)
@@ -279,7 +285,7 @@ func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadI
 		return nil, err
 	}
 
-	etag, err := backend.ComputeMultipartETagFromPartETags(in.MultipartUpload.Parts)
+	etag, err := backend.ComputeMultipartETagFromPartETags(text(in.UploadId), in.MultipartUpload.Parts)
 	if err != nil {
 		return nil, err
 	}
@@ -326,7 +332,7 @@ func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadI
 
 // checkPartList checks the form and the order of a completion's list. S3 reports these errors
 // before those of any one part.
-func checkPartList(parts []types.CompletedPart) error {
+func checkPartList(upload string, parts []types.CompletedPart) error {
 	var last int32
 	for _, listed := range parts {
 		switch number := listed.PartNumber; {
@@ -335,7 +341,7 @@ func checkPartList(parts []types.CompletedPart) error {
 		case *number < 1:
 			return s3err.GetInvalidArgumentErr(s3err.InvalidArgCompleteMpPartNumber, fmt.Sprint(*number))
 		case *number <= last:
-			return s3err.GetAPIError(s3err.ErrInvalidPartOrder)
+			return s3err.GetInvalidPartOrderErr(upload)
 		}
 		last = *listed.PartNumber
 	}
@@ -345,7 +351,7 @@ func checkPartList(parts []types.CompletedPart) error {
 // listedParts returns the files of the parts that a completion lists, after checking their ETags
 // and sizes.
 func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (files []*dfs.FileStatus, err error) {
-	if err := checkPartList(in.MultipartUpload.Parts); err != nil {
+	if err := checkPartList(text(in.UploadId), in.MultipartUpload.Parts); err != nil {
 		return nil, err
 	}
 

@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/backend"
@@ -45,11 +44,7 @@ func (r *request) newProperties(
 ) (properties dfs.Properties, err error) {
 	properties = dfs.Properties{Headers: map[string]string{}, Metadata: user}
 	for field, name := range headerFields {
-		value := getField(input, field)
-		if name == dfs.HeaderContentEncoding { // aws-chunked describes the request, not the object.
-			value = strings.Trim(strings.Replace(value, "aws-chunked", "", 1), ", ")
-		}
-		if value != "" {
+		if value := getField(input, field); value != "" {
 			properties.Headers[name] = value
 		}
 	}

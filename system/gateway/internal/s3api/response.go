@@ -42,7 +42,6 @@ var corrections = []struct{ from, to string }{
 	{"<ChecksumAlgorithm></ChecksumAlgorithm>", ""},
 	{"<ChecksumType></ChecksumType>", ""},
 	{"<Delimiter></Delimiter>", ""},
-	{"<EncodingType></EncodingType>", ""},
 	{"Z</CreationDate>", ".000Z</CreationDate>"},
 	{"Z</Initiated>", ".000Z</Initiated>"},
 	{"Z</LastModified>", ".000Z</LastModified>"},

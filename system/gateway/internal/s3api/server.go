@@ -11,7 +11,6 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"io"
 	"log/slog"
 	"net"
 	"net/url"
@@ -96,7 +95,6 @@ func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 		app:      (*fiber.App)(reflect.ValueOf(server).Elem().FieldByName("app").UnsafePointer()),
 		listener: l, cancel: cancel,
 	}
-	s.app.Server().DisablePreParseMultipartForm = true
 	s.app.Server().Name = "Forebay"
 	s.app.Server().Handler = closeAfterOpenBody(correctHeaders(s.app.Server().Handler))
 	s.app.Server().ErrorHandler = reportTimeouts(s.app.Server().ErrorHandler)
@@ -210,10 +208,6 @@ func isUnsupportedParameter(method, target, name string, query *fasthttp.Args) b
 	return (changes && !slices.Contains(known, name)) || name == "annotation" || name == "torrent"
 }
 
-// maxDocumentBytes limits request bodies other than data, which versitygw holds in memory. It
-// allows the completion of an upload with maxParts parts.
-const maxDocumentBytes = 3 << 20
-
 // readsObject is the key of a request's local value that is set for a GET or HEAD of an object.
 const readsObject = "forebay-reads-object"
 
@@ -229,17 +223,13 @@ func (b *store) auditRefusals(c fiber.Ctx) error {
 
 var errForbidden = errors.New("403 Forbidden")
 
-// screen refuses requests that are malformed, that ask for features that do not exist, or that
-// would take too much memory.
+// screen refuses requests that are malformed, or that ask for features that do not exist.
 func (b *store) screen(c fiber.Ctx) error {
 	request := c.Request()
 	query := c.Request().URI().QueryArgs()
 
 	if _, err := url.PathUnescape(string(request.URI().PathOriginal())); err != nil {
 		return refuse(c, s3err.GetAPIError(s3err.ErrInvalidURI))
-	}
-	if query.Has("encoding-type") && encoderOf(c.RequestCtx()) == "" {
-		return refuse(c, invalidArgument("Invalid Encoding Method specified in Request"))
 	}
 
 	for name, value := range request.Header.All() {
@@ -269,20 +259,8 @@ func (b *store) screen(c fiber.Ctx) error {
 	case method == fiber.MethodPost &&
 		strings.HasPrefix(strings.ToLower(c.Get("Content-Type")), "multipart/") && key == "":
 		return refuse(c, notImplemented("uploads from HTML forms"))
-	case method == fiber.MethodPut && plain && c.Get("X-Amz-Copy-Source") == "":
-		return c.Next() // The body is streamed.
 	case (method == fiber.MethodGet || method == fiber.MethodHead) && plain && !query.Has("uploadId"):
 		c.Locals(readsObject, true)
-	}
-
-	if stream := request.BodyStream(); stream != nil && request.Header.ContentLength() != 0 {
-		body, err := io.ReadAll(io.LimitReader(stream, maxDocumentBytes+1))
-		if err != nil {
-			return refuse(c, s3err.GetAPIError(s3err.ErrIncompleteBody))
-		} else if len(body) > maxDocumentBytes {
-			return refuse(c, s3err.GetAPIError(s3err.ErrMaxMessageLengthExceeded))
-		}
-		request.SetBodyRaw(body)
 	}
 	return c.Next()
 }

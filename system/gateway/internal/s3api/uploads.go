@@ -358,24 +358,6 @@ func (b *store) ListMultipartUploads(
 				ChecksumType: u.Metadata.Checksum.Type,
 			})
 		}
-
-		encoderOf(ctx).encodeUploads(&out)
 		return out, nil
 	})
-}
-
-// encodeUploads encodes the keys in a listing of uploads.
-func (e keyEncoder) encodeUploads(out *s3response.ListMultipartUploadsResult) {
-	keys := []*string{&out.Prefix, &out.Delimiter, &out.KeyMarker, &out.NextKeyMarker}
-	for i := range out.Uploads {
-		keys = append(keys, &out.Uploads[i].Key)
-	}
-	for i := range out.CommonPrefixes {
-		keys = append(keys, &out.CommonPrefixes[i].Prefix)
-	}
-
-	for _, key := range keys {
-		*key = *e.encode(*key)
-	}
-	out.EncodingType = string(e)
 }

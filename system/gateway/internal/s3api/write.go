@@ -361,8 +361,7 @@ func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s
 
 		_ = removals.Wait() // The errors are in errs.
 		for i, o := range objects {
-			var failure s3err.S3Error
-			if errors.As(errs[i], &failure) {
+			if failure, ok := errors.AsType[s3err.S3Error](errs[i]); ok {
 				e := failure.BaseError()
 				out.Error = append(out.Error, types.Error{
 					Key: o.Key, VersionId: o.VersionId, Code: &e.Code, Message: &e.Description,

@@ -1,6 +1,8 @@
 package blockmap
 
 import (
+	"slices"
+
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -59,10 +61,10 @@ func byShard(blocks []dfs.BlockID) (sorted []dfs.BlockID, ends [mapShards]int32)
 
 	sorted = make([]dfs.BlockID, len(blocks))
 	// Fill backwards. Afterwards ends[i] is the start of shard i's blocks.
-	for i := len(blocks) - 1; i >= 0; i-- {
-		at := &ends[hashOf(blocks[i])>>(64-shardBits)]
+	for _, block := range slices.Backward(blocks) {
+		at := &ends[hashOf(block)>>(64-shardBits)]
 		*at--
-		sorted[*at] = blocks[i]
+		sorted[*at] = block
 	}
 
 	copy(ends[:], ends[1:])

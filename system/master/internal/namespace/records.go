@@ -3,6 +3,7 @@ package namespace
 import (
 	"encoding/binary"
 	"math/bits"
+	"slices"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -303,9 +304,9 @@ func pathOf(t tree, record recordReader, n *inodestore.Inode) (dfs.Path, error) 
 	}
 
 	var b strings.Builder
-	for i := len(names) - 1; i >= 0; i-- {
+	for _, name := range slices.Backward(names) {
 		b.WriteByte('/')
-		b.WriteString(names[i])
+		b.WriteString(name)
 	}
 
 	if b.Len() == 0 {

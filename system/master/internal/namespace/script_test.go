@@ -3,6 +3,7 @@ package namespace
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -163,12 +164,7 @@ func number(opts map[string]string, key string) int64 {
 }
 
 func flag(args []string, name string) bool {
-	for _, a := range args {
-		if a == name {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(args, name)
 }
 
 func (s *script) wait(out Outcome, err error) (Outcome, error) {

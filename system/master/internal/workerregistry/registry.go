@@ -214,7 +214,7 @@ func (r *Registry) Expire(now time.Time) []dfs.WorkerID {
 		}
 	}
 
-	sort.Slice(lost, func(i, j int) bool { return lost[i] < lost[j] })
+	slices.Sort(lost)
 	return lost
 }
 

@@ -96,10 +96,9 @@ func ReachMasters(ctx context.Context, masters []string) error {
 	}
 
 	reason := "no response"
-	var errno syscall.Errno
 	if dns := (*net.DNSError)(nil); errors.As(last, &dns) {
 		reason = "cannot resolve " + dns.Name
-	} else if errors.As(last, &errno) {
+	} else if errno, ok := errors.AsType[syscall.Errno](last); ok {
 		reason = errno.Error()
 	}
 

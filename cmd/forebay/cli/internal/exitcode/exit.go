@@ -4,6 +4,7 @@ package exitcode
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"text/tabwriter"
 
@@ -75,10 +76,8 @@ func HasKind(err error) bool {
 func Of(err error) int {
 	kind := dfs.KindOf(err)
 	for _, m := range Meanings {
-		for _, k := range m.Kinds {
-			if k == kind {
-				return m.Code
-			}
+		if slices.Contains(m.Kinds, kind) {
+			return m.Code
 		}
 	}
 	return Error

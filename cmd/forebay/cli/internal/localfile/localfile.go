@@ -37,8 +37,7 @@ func Error(op, path string, err error) error {
 		kind = dfs.PermissionDenied
 	}
 
-	var at *fs.PathError
-	if errors.As(err, &at) {
+	if at, ok := errors.AsType[*fs.PathError](err); ok {
 		err = at.Err
 	}
 	return &dfs.Error{Kind: kind, Op: op, Path: path, Detail: "local file: " + err.Error(), Err: err}

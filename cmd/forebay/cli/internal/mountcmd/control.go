@@ -148,6 +148,7 @@ func (d *daemon) storeIsAway(root dfs.Path) bool {
 
 	away := false
 	_ = d.withOwnClient(func(c *client.Client) error { // Any other failure is not an outage.
+		//nolint:errcheck // Only the wait matters.
 		for range c.List(ctx, string(root), client.WithSyncInterval(0)) {
 			break
 		}
