@@ -4,6 +4,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -27,13 +28,21 @@ func (l stallListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &stallConn{c, l.timeout, l.reads}, nil
+	return &stallConn{Conn: c, timeout: l.timeout, reads: l.reads}, nil
 }
 
 type stallConn struct {
 	net.Conn
 	timeout time.Duration
 	reads   bool
+	// hasDeadline is set while the server has set a deadline for reads, which replaces the timeout.
+	hasDeadline atomic.Bool
+}
+
+// SetReadDeadline implements net.Conn. versitygw calls it when it discards a refused body.
+func (c *stallConn) SetReadDeadline(t time.Time) error {
+	c.hasDeadline.Store(!t.IsZero())
+	return c.Conn.SetReadDeadline(t)
 }
 
 // NetConn returns the socket, whose Close does not linger.
@@ -41,8 +50,8 @@ func (c *stallConn) NetConn() net.Conn { return c.Conn }
 
 // Read implements net.Conn.
 func (c *stallConn) Read(p []byte) (int, error) {
-	if c.reads {
-		_ = c.SetReadDeadline(time.Now().Add(c.timeout)) // The read reports a closed connection.
+	if c.reads && !c.hasDeadline.Load() {
+		_ = c.Conn.SetReadDeadline(time.Now().Add(c.timeout)) // The read reports a closed connection.
 	}
 	return c.Conn.Read(p)
 }

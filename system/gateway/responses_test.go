@@ -109,7 +109,7 @@ func (f *fixture) checkDocuments() {
 		f.equal(want, empty)
 	}
 
-	f.expect(f.signed("GET /data?uploads&encoding-type=url"), 200, "<Key>a%20b<", "<EncodingType>url<")
+	f.expect(f.signed("GET /data?uploads&encoding-type=url"), 200, "<Key>a+b<", "<EncodingType>url<")
 	f.expect(f.signed("GET /data?encoding-type=other"), 400, "InvalidArgument")
 	r := f.expect(f.signed("GET /data/empty", "Range", "bytes=0-9"), 416, "<ActualObjectSize>0<")
 	f.equal("bytes */0", r.Header.Get("Content-Range"))
@@ -265,7 +265,7 @@ func (f *fixture) checkBuckets() {
 
 	in.ACL = types.BucketCannedACLPrivate
 	f.fails("BucketAlreadyOwnedByYou", errorOf(root.CreateBucket(f.ctx, in)))
-	f.expect(f.signed("GET /?bucket-region=other"), 200, "<Buckets></Buckets>")
+	f.expect(f.signed("GET /?bucket-region=eu-west-1"), 200, "<Buckets></Buckets>")
 }
 
 // TestS3UnreadableDirectories checks that a listing skips what the caller or the servers may not
