@@ -93,6 +93,7 @@ func (s *server) hadoop(t *testing.T, args ...string) string {
 	return output(t, []string{"LC_ALL=C.UTF-8"}, append([]string{"java", "-XX:TieredStopAtLevel=1", "-cp",
 		s.Options["conf_dir"] + ":" + storeserver.Installed("hadoop/*"),
 		"-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+		"--enable-native-access=ALL-UNNAMED", "--sun-misc-unsafe-memory-access=allow", // or Java prints warnings
 		"org.apache.hadoop.fs.FsShell", "-fs", s.Root}, args...)...)
 }
 

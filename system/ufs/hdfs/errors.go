@@ -59,6 +59,8 @@ func classify(err error) (dfs.Kind, string) {
 	switch text := err.Error(); {
 	case errors.As(err, &own):
 		return own.Kind, own.Detail
+	case strings.Contains(text, "StandbyException"):
+		return dfs.Unavailable, "no NameNode is active; if there are several, mount their name service: " + text
 	case errors.As(err, &remote):
 		message, _, _ := strings.Cut(remote.Message(), "\n")
 		class := remote.Exception()[strings.LastIndexAny(remote.Exception(), ".$")+1:]
@@ -76,6 +78,8 @@ func classify(err error) (dfs.Kind, string) {
 		return dfs.DeadlineExceeded, "the server did not answer in time"
 	case err == syscall.ENOTEMPTY:
 		return dfs.NotEmpty, "remove its entries first"
+	case err == syscall.ENOTDIR:
+		return dfs.NotDirectory, "a parent is not a directory"
 	case err == os.ErrNotExist:
 		return dfs.NotFound, "no such file or directory"
 	case err == os.ErrExist:
@@ -86,8 +90,6 @@ func classify(err error) (dfs.Kind, string) {
 		return dfs.InvalidArgument, "HDFS does not allow this name"
 	case text == "no available datanodes" || text == "invalid checksum": // The library has tried all replicas.
 		return classify(errMissingBlock)
-	case strings.Contains(text, "StandbyException"):
-		return dfs.Unavailable, "no NameNode is active; if there are several, mount their name service: " + text
 	case strings.Contains(text, "SASL handshake") && !strings.Contains(text, "Networking_Error"):
 		return dfs.PermissionDenied, text + ": check the options principal and keytab"
 	default:

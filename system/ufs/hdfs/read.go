@@ -2,7 +2,9 @@ package hdfs
 
 import (
 	"context"
+	"errors"
 	"io"
+	"net/http"
 
 	"github.com/colinmarc/hdfs/v2"
 
@@ -23,6 +25,11 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 	var web *webRead // set if the file is erasure-coded
 	err := s.do(ctx, "open", p, func(c *client) error {
 		file, err := c.Open(s.name(p))
+		if errors.Is(err, hdfs.ErrErasureCoded) {
+			web, err = r.prepareErasureCoded(c, offset, length)
+			return err
+		}
+
 		if kindOf(err) == dfs.PermissionDenied {
 			if _, why := c.stat(s.name(p)); why != nil {
 				return why
@@ -53,9 +60,6 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 			return lookupErr
 		case entryOf(p, now).Fingerprint != r.fingerprint:
 			return errChangedWhileOpening
-		case r.left > 0 && now.GetEcPolicy() != nil:
-			web, err = s.newWebRead(c, s.name(p), now, offset, r.left)
-			return err
 		}
 
 		if deadline, ok := ctx.Deadline(); ok {
@@ -76,6 +80,29 @@ func (s *Store) Open(ctx context.Context, p string, offset, length int64) (io.Re
 		}
 	}
 	return r, nil
+}
+
+// prepareErasureCoded prepares r to read a range of an erasure-coded file. It returns nil if the
+// range is empty.
+func (r *reader) prepareErasureCoded(c *client, offset, length int64) (*webRead, error) {
+	name := r.s.name(r.path)
+	st, err := c.stat(name)
+	switch {
+	case err != nil:
+		return nil, err
+	case st.GetEcPolicy() == nil:
+		return nil, errChangedWhileOpening
+	case isOpen(st):
+		return nil, errOpenForWriting
+	}
+
+	e := entryOf(r.path, st)
+	r.fingerprint, r.left = e.Fingerprint, min(length, max(e.Size-offset, 0))
+	if r.left == 0 {
+		r.content = http.NoBody
+		return nil, nil
+	}
+	return r.s.newWebRead(c, name, st, offset, r.left)
 }
 
 // reader reads a range of a file from the DataNodes. The library verifies their checksums, or else

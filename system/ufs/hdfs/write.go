@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/cipher"
+	"errors"
 	"os"
 	"path"
 	"sync"
@@ -95,7 +96,9 @@ func (w *writer) createTemp(c *client) error {
 	w.tempPath = w.temp
 	blockSize := cmp.Or(s.blockSize, c.defaults.BlockSize)
 	file, err := c.CreateFile(w.temp, int(cmp.Or(s.replication, int64(c.defaults.Replication))), blockSize, 0o600)
-	if err != nil {
+	if errors.Is(err, hdfs.ErrErasureCoded) {
+		return errErasureCoded
+	} else if err != nil {
 		return err
 	}
 
@@ -105,10 +108,6 @@ func (w *writer) createTemp(c *client) error {
 	}
 
 	w.temp = nameOfInode(st)
-	if st.GetEcPolicy() != nil {
-		return errErasureCoded
-	}
-
 	w.cipher, err = cipherOf(file)
 	if err != nil {
 		return err
