@@ -265,7 +265,7 @@ func (f *fixture) checkBuckets() {
 
 	in.ACL = types.BucketCannedACLPrivate
 	f.fails("BucketAlreadyOwnedByYou", errorOf(root.CreateBucket(f.ctx, in)))
-	f.expect(f.signed("GET /?bucket-region=eu-west-1"), 200, "<Buckets></Buckets>")
+	f.expect(f.signed("GET /?bucket-region=eu-west-1"), 400, "regional endpoint")
 }
 
 // TestS3UnreadableDirectories checks that a listing skips what the caller or the servers may not

@@ -27,10 +27,6 @@ func (b *store) ListBuckets(
 	return serve(ctx, b, nil, func(r *request) (out s3response.ListAllMyBucketsResult, err error) {
 		user := r.c.Identity().User
 		out.Owner, out.Prefix = s3response.CanonicalUser{ID: user, DisplayName: user}, in.Prefix
-		if region := parameter(ctx, "bucket-region"); region != nil && *region != r.Region {
-			return out, nil
-		}
-
 		for s, err := range r.c.List(r.ctx, "/", client.WithResumeAfter(validPrefix(in.ContinuationToken))) {
 			if err != nil {
 				return out, err
@@ -68,6 +64,8 @@ func (b *store) HeadBucket(ctx context.Context, in *s3.HeadBucketInput) (*s3.Hea
 //
 //nolint:staticcheck // versitygw chose the name.
 func (b *store) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) ([]byte, error) {
+	takeEncryptionHeader(ctx)
+
 	skips := ctx.Value(readsObject) != nil || b.listsSnapshot(ctx, text(in.Bucket))
 	if skips && header(ctx, "X-Amz-Expected-Bucket-Owner") == nil {
 		return []byte("{}"), nil

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
@@ -38,6 +39,22 @@ var storageHeaders = []string{classHeader, encryptionHeader, keyHeader, bucketKe
 
 const standardClass = string(types.StorageClassStandard)
 
+// takeEncryptionHeader hides the header from versitygw, which would refuse every method. The header
+// is signed, so this must follow the check of the signature. Only GetBucketAcl is called in between.
+func takeEncryptionHeader(ctx context.Context) {
+	request, ok := ctx.(*fasthttp.RequestCtx)
+	if method := header(ctx, encryptionHeader); ok && method != nil && !request.IsGet() && !request.IsHead() {
+		request.SetUserValue(encryptionHeader, *method)
+		request.Request.Header.Del(encryptionHeader)
+	}
+}
+
+// requestedEncryption returns the value that takeEncryptionHeader has saved, or "".
+func requestedEncryption(ctx context.Context) string {
+	method, _ := ctx.Value(encryptionHeader).(string)
+	return method
+}
+
 // newProperties returns the properties that a request gives to a new object at p.
 func (r *request) newProperties(
 	ctx context.Context, p dfs.Path, input any, user map[string]string,
@@ -62,7 +79,7 @@ func (r *request) newProperties(
 // them unless p is in an S3 under store, which can provide them.
 func (r *request) requestedStorage(ctx context.Context, p dfs.Path) (dfs.Storage, error) {
 	s := dfs.Storage{
-		Class: text(header(ctx, classHeader)), Encryption: text(header(ctx, encryptionHeader)),
+		Class: text(header(ctx, classHeader)), Encryption: requestedEncryption(ctx),
 		Key: text(header(ctx, keyHeader)), BucketKey: text(header(ctx, bucketKeyHeader)) == "true",
 	}
 	if s.Class == standardClass {

@@ -210,7 +210,7 @@ func (b *store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 			_, _ = r.c.Stat(r.ctx, string(source.Path), client.WithSyncInterval(0))
 		}
 
-		if err == nil && header(ctx, encryptionHeader) != nil {
+		if err == nil && requestedEncryption(ctx) != "" {
 			reportEncryption(ctx, properties.Storage)
 		}
 
