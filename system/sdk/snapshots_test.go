@@ -206,9 +206,18 @@ func (d *dataset) expectIndependence(readers []treeReader, root string) {
 		}
 	}
 
+	readForALease := func() {
+		for began := time.Now(); time.Since(began) < snapshot.Lease && !d.Failed(); {
+			readAll()
+		}
+		readAll()
+	}
+
+	// A mount may serve all of these reads from the kernel's cache. It then gets its new token only
+	// when it confirms its grant, once in each lease.
 	d.Log("replacing the keys")
 	d.ok(d.rotate(d.Context()))
-	readAll()
+	readForALease()
 
 	d.Log("killing the masters")
 	readers = slices.DeleteFunc(readers, func(r treeReader) bool {
@@ -218,8 +227,5 @@ func (d *dataset) expectIndependence(readers []treeReader, root string) {
 		master.Kill()
 	}
 
-	for killed := time.Now(); time.Since(killed) < snapshot.Lease && !d.Failed(); {
-		readAll()
-	}
-	readAll()
+	readForALease()
 }
