@@ -130,8 +130,9 @@ func checkColdLoad(t *testing.T, c *Cluster, read Reader, stagger time.Duration)
 	}
 }
 
-// checkPassthrough repeats a load on the mounts. The first one without the kernel's pages must
-// verify the local copies, and the next must use passthrough.
+// checkPassthrough repeats a load without the kernel's pages, until all mounts use passthrough. A
+// mount must first verify its local copy. If it tries too soon after the cold load, it fails, and
+// waits ten seconds before the next attempt.
 func checkPassthrough(t *testing.T, c *Cluster, read Reader) {
 	reload := func() {
 		err := c.onEach(t.Context(), func(ctx context.Context, i int) error {
@@ -146,13 +147,11 @@ func checkPassthrough(t *testing.T, c *Cluster, read Reader) {
 		}
 	}
 
-	load(t, c, read, 0) // A mount does not trust a cache file that has only just changed.
-	reload()
-	before := readRequests(t, c)
-	reload()
-	if after := readRequests(t, c); !slices.Equal(before, after) {
-		t.Errorf("the mounts' READ requests have grown from %v to %v, want passthrough", before, after)
-	}
+	testenv.UntilWithin(t, time.Minute, "a load sends no READ request to any mount", func() bool {
+		before := readRequests(t, c)
+		reload()
+		return slices.Equal(before, readRequests(t, c))
+	})
 }
 
 // TestRealBroadcast is the short form of TestEightNodes.
