@@ -40,7 +40,7 @@ var storageHeaders = []string{classHeader, encryptionHeader, keyHeader, bucketKe
 const standardClass = string(types.StorageClassStandard)
 
 // takeEncryptionHeader hides the header from versitygw, which would refuse every method. The header
-// is signed, so this must follow the check of the signature. Only GetBucketAcl is called in between.
+// is signed, so this must follow the check of the signature, as GetBucketAcl does.
 func takeEncryptionHeader(ctx context.Context) {
 	request, ok := ctx.(*fasthttp.RequestCtx)
 	if method := header(ctx, encryptionHeader); ok && method != nil && !request.IsGet() && !request.IsHead() {
