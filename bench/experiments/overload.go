@@ -48,8 +48,12 @@ func overloadFigures(r *harness.Result) (figures []plot.Figure) {
 	if len(r.Points("overload")) > 0 {
 		figures = append(figures, &plot.Lines{
 			Name: "goodput", Title: "Goodput of three real masters with limited CPU",
-			X: "offered load (multiple of a closed loop's rate)", Y: "operations per second",
-			Series: r.Series("overload", "operations_per_s"),
+			X: "offered load (requests per second)", Y: "requests per second", LogX: true, LogY: true,
+			Series: []plot.Series{
+				byOfferedLoad(r, "served", "operations_per_s"),
+				byOfferedLoad(r, "of which listings", "served_listings_per_s"),
+				{Label: "offered", Reference: true, Points: byOfferedLoad(r, "", "requested_per_s").Points},
+			},
 		})
 	}
 
@@ -62,6 +66,16 @@ func overloadFigures(r *harness.Result) (figures []plot.Figure) {
 			}),
 		},
 		mapOf(r, unprotected).Figure(unprotected, "Time to recover, before overload protection (simulated)"))
+}
+
+// byOfferedLoad returns a metric of the real masters against the median load that was offered.
+func byOfferedLoad(r *harness.Result, label, metric string) plot.Series {
+	line := r.Series("overload", metric)[0]
+	line.Label = label
+	for i, offered := range r.Series("overload", "requested_per_s")[0].Points {
+		line.Points[i].X = offered.Y
+	}
+	return line
 }
 
 // recoveryCurve returns the share of a map's runs that have recovered by each second.
