@@ -275,7 +275,9 @@ func openInodeStore(h host.Host, c *config.Master, reserve *disk.Reserve, log *s
 
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,
-		Reserve: reserve,
+		// A master with a small cache would otherwise still grow to two memtables of the default size.
+		MemTableBytes: uint64(min(max(c.Metadata.Cache.Blocks/4, 4<<20), 64<<20)),
+		Reserve:       reserve,
 		Fatal: func(err error) {
 			log.Error("stopping, because the inode store cannot be written: free space on its disk or repair the "+
 				"disk, and start the master again", "dir", c.Metadata.Dir, "error", err)
