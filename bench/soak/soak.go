@@ -302,12 +302,26 @@ func (r *run) load(ctx context.Context) error {
 		})
 	}
 
+	// No operation starts around a sample, because the buffers of those in flight vary by more than
+	// the tolerance for the heap.
+	var sampling atomic.Bool
 	for _, w := range all {
-		every(time.Duration(len(all))*time.Second/time.Duration(r.Rate), w.step)
+		every(time.Duration(len(all))*time.Second/time.Duration(r.Rate), func(ctx context.Context) error {
+			if sampling.Load() {
+				return nil
+			}
+			return w.step(ctx)
+		})
 	}
 
 	g.Go(func() error { return killloop.Run(running, r.cluster, r.schedule(began)) })
-	every(max(r.Duration/samples, time.Second), func(ctx context.Context) error {
+	sampleInterval := max(r.Duration/samples, time.Second)
+	every(sampleInterval, func(ctx context.Context) error {
+		sampling.Store(true)
+		defer sampling.Store(false)
+		if err := killloop.Sleep(ctx, min(sampleInterval/20, time.Second)); err != nil {
+			return err
+		}
 		return r.sample(ctx, processes, time.Since(began))
 	})
 	every(checkpointInterval, r.checkpoint)
