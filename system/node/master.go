@@ -275,7 +275,7 @@ func openInodeStore(h host.Host, c *config.Master, reserve *disk.Reserve, log *s
 
 	return inodestore.OpenPebble(h, c.Metadata.Dir, inodestore.Options{
 		InodeCacheBytes: int64(c.Metadata.Cache.Size), BlockCacheBytes: int64(c.Metadata.Cache.Blocks), Logger: log,
-		// A master with a small cache would otherwise still grow to two memtables of the default size.
+		// Otherwise a master with small caches would still grow to two large memtables.
 		MemTableBytes: uint64(min(max(c.Metadata.Cache.Blocks/4, 4<<20), 64<<20)),
 		Reserve:       reserve,
 		Fatal: func(err error) {
