@@ -324,6 +324,7 @@ func (r *run) load(ctx context.Context) error {
 		}
 		return r.sample(ctx, processes, time.Since(began))
 	})
+
 	every(checkpointInterval, r.checkpoint)
 	every(time.Minute, func(context.Context) error { r.printProgress(time.Since(began)); return nil })
 	if err := g.Wait(); err != nil {
