@@ -49,7 +49,7 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		parsed = true
 		cmdline.WarnOfSecrets(cmd)
-		return checkFlags(root, con, conf)
+		return checkFlags(cmd, con, conf)
 	}
 
 	root.SetArgs(args)
@@ -70,13 +70,20 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 }
 
 // checkFlags validates the global flags, and applies --json.
-func checkFlags(root *cobra.Command, con *console.Console, conf *settings.Loader) error {
-	if asJSON, _ := root.PersistentFlags().GetBool("json"); asJSON {
+func checkFlags(cmd *cobra.Command, con *console.Console, conf *settings.Loader) error {
+	if asJSON, _ := cmd.Root().PersistentFlags().GetBool("json"); asJSON {
 		con.Format = "json"
 	}
+
 	if con.Format != "table" && con.Format != "json" {
-		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "-o "+con.Format, "want table or json")
+		advice := "want table or json"
+		if cmd.Name() == "mount" { // Other mount commands take their options with -o.
+			advice = "-o selects table or json output: give mount options as flags, such as --read-only, " +
+				"and the store's options with -O"
+		}
+		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "-o "+con.Format, "%s", advice)
 	}
+
 	if conf.Flags.Timeout < 0 {
 		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "--timeout",
 			"%v is negative: want a duration such as 10s", conf.Flags.Timeout)

@@ -25,6 +25,7 @@ func testMountRefuses(t *testing.T) {
 		{line: "mount LOCAL --restart=false --profile fast", code: exitUsage, errs: "general or dataset"},
 		{line: "mount LOCAL --restart=false --metadata-size 1KiB", code: exitUsage, errs: "at least 1MiB"},
 		{line: "mount LOCAL --staging-size lots", code: exitUsage, errs: "--staging-size"},
+		{line: "mount LOCAL -o allow_other", code: exitUsage, errs: "mount options as flags"},
 		{line: "mount s3://bucket", code: exitUsage, errs: "add the directory"},
 		{line: "mount LOCAL --sync never", code: exitUsage, errs: "only to a STORE"},
 		{line: "mount s3://bucket LOCAL --root /d", code: exitUsage, errs: "only to a cluster"},
