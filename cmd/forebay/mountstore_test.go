@@ -418,7 +418,7 @@ func TestMountStorePendingWrites(t *testing.T) {
 	m.crash(p)
 
 	b.refuseWrites.Store(false)
-	m.ok(mount+" --background --read-only -O file_mode=600; umount mnt", "Cache: 0B")
+	m.ok(mount+" --background --read-only -O file_mode=600; umount mnt", "Cache: 0B", "cache was emptied")
 	m.awaitNothingLeft()
 	for _, name := range []string{"one", "two", "four"} {
 		b.has(name, name+"\n")

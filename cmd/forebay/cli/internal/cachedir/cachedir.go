@@ -59,6 +59,8 @@ type Record struct {
 	UsedBytes     int64  `json:"usedBytes"`
 	// Options has the options with which the metadata was loaded. It is empty in a new directory.
 	Options string `json:"options"`
+	// EarlierOptions has the previous Options, if this FUSE mount has emptied the cache to change them.
+	EarlierOptions string `json:"earlierOptions,omitempty"`
 	// These fields are those of the drivers.Access with which the cache was last validated.
 	Principal string `json:"principal"`
 	Stamp     string `json:"stamp"`
@@ -286,6 +288,7 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	d.Record.MountPoint = r.MountPoint
 	d.Record.Shared = r.Shared
 	d.Record.Borrower = borrower
+	d.Record.EarlierOptions = ""
 	if r.Snapshot != "" {
 		d.Record.LastSnapshot = r.Snapshot
 	} else if borrower == "" {

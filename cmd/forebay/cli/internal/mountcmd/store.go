@@ -311,6 +311,10 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 		fmt.Fprintf(con.Err, "forebay: %s is unreachable, so it is mounted offline and read-only, with what is "+
 			"cached, which may not be the latest: %s\n", r.Store, r.Outage)
 	}
+	if r.EarlierOptions != "" {
+		fmt.Fprintf(con.Err, "forebay: the cache was emptied, because the options have changed from %s to %s\n",
+			r.EarlierOptions, r.Options)
+	}
 	if r.NoPrefix && r.Snapshot == "" {
 		fmt.Fprintf(con.Err, "forebay: the bucket has nothing below %s, so the mount is empty: check the prefix, "+
 			"unless it is meant to be new\n", r.Store)

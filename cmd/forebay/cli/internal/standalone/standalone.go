@@ -279,6 +279,10 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 			"new ones but without --allow-other", record.Options)
 	}
 
+	if loadedWith != record.Options && s.repository == nil && s.Dir.HasState() {
+		record.EarlierOptions = record.Options
+	}
+
 	if loadedWith != record.Options || access.StoreID != record.StoreID {
 		if err := s.discard(ctx); err != nil {
 			return err
