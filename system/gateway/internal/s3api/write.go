@@ -3,14 +3,12 @@ package s3api
 import (
 	"cmp"
 	"context"
-	"encoding/xml"
 	"errors"
 	"io"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
-	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
@@ -323,29 +321,10 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 // concurrentDeletes is the number of objects that one DeleteObjects request removes at a time.
 const concurrentDeletes = 32
 
-// maxDeletes is the limit of S3 on the objects in one DeleteObjects request.
-const maxDeletes = 1000
-
-// isQuiet reports whether a DeleteObjects request asks only for its failures.
-func isQuiet(ctx context.Context) (bool, error) {
-	request, ok := ctx.(*fasthttp.RequestCtx)
-	if !ok {
-		return false, nil
-	}
-
-	var document struct{ Quiet bool }
-	err := xml.Unmarshal(request.PostBody(), &document)
-	return document.Quiet, err
-}
-
-// DeleteObjects removes up to maxDeletes objects, and reports the outcome for each.
+// DeleteObjects reports the outcome for each object. versitygw limits their number, and applies the
+// quiet mode.
 func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s3response.DeleteResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.DeleteResult, _ error) {
-		quiet, err := isQuiet(ctx)
-		if err != nil || len(in.Delete.Objects) > maxDeletes {
-			return out, s3err.GetAPIError(s3err.ErrMalformedXML)
-		}
-
 		objects, errs := in.Delete.Objects, make([]error, len(in.Delete.Objects))
 		var removals errgroup.Group
 		removals.SetLimit(concurrentDeletes)
@@ -366,7 +345,7 @@ func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s
 				out.Error = append(out.Error, types.Error{
 					Key: o.Key, VersionId: o.VersionId, Code: &e.Code, Message: &e.Description,
 				})
-			} else if !quiet {
+			} else {
 				out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
 			}
 		}
