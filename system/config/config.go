@@ -174,7 +174,7 @@ type Metadata struct {
 // Package node also derives the garbage collector's target from them.
 type MetadataCache struct {
 	Size   Size `yaml:"size" doc:"size of the inode cache"`
-	Blocks Size `yaml:"blocks" doc:"size of the inode store's block cache"`
+	Blocks Size `yaml:"blocks" doc:"size of the inode store's block cache; each memtable gets a quarter as much, between 4MiB and 64MiB"`
 }
 
 // Root configures the under store that is mounted at / when a cluster is created. It has no effect
