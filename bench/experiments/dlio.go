@@ -34,7 +34,7 @@ func dlioBenchmark() Experiment {
 	return define(Experiment{
 		Name: "dlio", Suite: SuiteLong,
 		Question: "How many accelerators does a mount keep busy in DLIO, the benchmark behind MLPerf Storage?",
-	}, dlioScenario{240, []int{1, 2, 3}, 3 << 30, 512 << 20, 1},
+	}, dlioScenario{240, []int{1, 2, 3}, 3 << 30, 512 << 20, 3},
 		dlioScenario{10, []int{1, 2}, 3 << 30, 8 << 20, 1}, runDLIO, dlioFigures)
 }
 
@@ -97,6 +97,10 @@ func runDLIO(ctx context.Context, e *env, s dlioScenario) error {
 	for _, system := range append(e.mountSystems(), testbed.Of(testbed.Local)) {
 		system.CacheBytes = 3 * r.dataBytes
 		trials = append(trials, func(run int) error {
+			if system.Kind == testbed.S3FS && run > 1 { // It takes as long as all others together.
+				return nil
+			}
+
 			err := r.train(ctx, system, run)
 			if err == nil {
 				err = r.checkpoint(ctx, system, run)
