@@ -59,7 +59,7 @@ type Record struct {
 	UsedBytes     int64  `json:"usedBytes"`
 	// Options has the options with which the metadata was loaded. It is empty in a new directory.
 	Options string `json:"options"`
-	// EarlierOptions has the previous Options, if this FUSE mount has emptied the cache to change them.
+	// EarlierOptions has the Options that this FUSE mount has replaced by emptying the cache.
 	EarlierOptions string `json:"earlierOptions,omitempty"`
 	// These fields are those of the drivers.Access with which the cache was last validated.
 	Principal string `json:"principal"`
