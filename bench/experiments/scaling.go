@@ -6,8 +6,6 @@ import (
 	"runtime/debug"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/bench/internal/clients"
 	"github.com/forebay/forebay/bench/plot"
@@ -89,16 +87,15 @@ func runScaling(ctx context.Context, e *env, s scalingScenario) (err error) {
 		return err
 	}
 
-	// Simulated results do not depend on the machine's load, but a run needs several GB.
-	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(2)
-
+	// The simulations run one at a time, because two of the largest can exceed 24 GB.
 	for seed := 1; seed <= s.Runs; seed++ {
 		for _, n := range s.Workers {
-			group.Go(func() error { return s.simulated(ctx, e, n, seed) })
+			if err := s.simulated(ctx, e, n, seed); err != nil {
+				return err
+			}
 		}
 	}
-	return group.Wait()
+	return nil
 }
 
 // real runs n real clients against one master and one worker.
