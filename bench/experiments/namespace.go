@@ -48,7 +48,8 @@ func namespaceFigures(r *harness.Result) []plot.Figure {
 	curve := func(name, title, y, phase, metric string) plot.Figure {
 		series := r.Series(phase, metric)
 		for i := range series {
-			if series[i].Label == offHeap { // This label would share its color with the mount.
+			// Operations are also measured through the mount, whose color this label would share.
+			if series[i].Label == offHeap && phase != "build" {
 				series[i].Label = "Forebay client"
 			}
 		}
