@@ -55,6 +55,10 @@ func TestPublishedResults(t *testing.T) {
 		}
 
 		readme, err := x.readme(r, x.figuresOf(r))
+		if bytes.Contains(readme, []byte("{{")) {
+			t.Errorf("readme/%s.md has a template action outside its section Reading", x.Name)
+		}
+
 		upToDate(x.Name+"/README.md", readme, err)
 		upToDate(x.Name+"/table.md", []byte("# "+x.Name+"\n\n"+r.Table(true)), nil)
 	}

@@ -18,8 +18,8 @@ import (
 	"github.com/forebay/forebay/bench/plot"
 )
 
-// readmes holds a template for each experiment, with the sections Method, Reading and Threats to
-// validity, in that order.
+// readmes holds a page for each experiment, with the sections Method, Reading and Threats to
+// validity, in that order. Only Reading is a template, because the others describe any run.
 //
 //go:embed readme
 var readmes embed.FS
