@@ -87,7 +87,7 @@ func runScaling(ctx context.Context, e *env, s scalingScenario) (err error) {
 		return err
 	}
 
-	// The simulations run one at a time, because two of the largest can exceed 24 GB.
+	// The simulations run one at a time, because each needs up to 4 GB.
 	for seed := 1; seed <= s.Runs; seed++ {
 		for _, n := range s.Workers {
 			if err := s.simulated(ctx, e, n, seed); err != nil {
