@@ -71,17 +71,18 @@ func Main(ctx context.Context, args []string, streams Streams, environ []string)
 
 // checkFlags validates the global flags, and applies --json.
 func checkFlags(cmd *cobra.Command, con *console.Console, conf *settings.Loader) error {
-	if asJSON, _ := cmd.Root().PersistentFlags().GetBool("json"); asJSON {
-		con.Format = "json"
-	}
-
+	// The error omits the value, which may be a secret that was meant for -O.
 	if con.Format != "table" && con.Format != "json" {
 		advice := "want table or json"
-		if cmd.Name() == "mount" { // Other mount commands take their options with -o.
-			advice = "-o selects table or json output: give mount options as flags, such as --read-only, " +
-				"and the store's options with -O"
+		if cmd.CommandPath() == "forebay mount" { // mount(8) takes its options with -o.
+			advice = "it selects table or json output: give mount options as flags, such as --read-only or " +
+				"--allow-other, and the store's options with -O"
 		}
-		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "-o "+con.Format, "%s", advice)
+		return dfs.Errorf(dfs.InvalidArgument, "parse flags", "-o", "%s", advice)
+	}
+
+	if asJSON, _ := cmd.Root().PersistentFlags().GetBool("json"); asJSON {
+		con.Format = "json"
 	}
 
 	if conf.Flags.Timeout < 0 {
