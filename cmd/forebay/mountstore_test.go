@@ -382,6 +382,24 @@ func TestMountStoreRefuses(t *testing.T) {
 	}
 }
 
+// TestMountStoreRefusedOptions checks that options which cannot be used leave the cache as it is.
+func TestMountStoreRefusedOptions(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, root)
+	const mount = "forebay mount $PWD/store mnt --background"
+	m.ok("mkdir mnt store; echo one > store/one; "+mount+"; cat mnt/one; umount mnt", "one")
+	m.awaitNothingLeft()
+
+	m.fails(mount+" -O file_mode=600", "remove the option file_mode")
+	m.fails(mount+" -O follow_symlinks=true", "needs a read-only mount")
+
+	if out := m.ok(mount+"; umount mnt", "Cache: "); strings.Contains(out, "emptied") ||
+		strings.Contains(out, "Cache: 0B") {
+		t.Errorf("the cache was emptied:\n%s", out)
+	}
+	m.awaitNothingLeft()
+}
+
 // TestMountStorePendingWrites checks that files which are not in the store yet survive the death of
 // all processes and an unmount during an outage, and that the next unmount uploads them.
 func TestMountStorePendingWrites(t *testing.T) {

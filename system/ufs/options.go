@@ -92,3 +92,24 @@ func ParseModes(options map[string]string) (m Modes, err error) {
 	m = Modes{parse(OptionFileMode, 0o644), parse(OptionDirMode, 0o755)}
 	return m, err
 }
+
+// CheckMetadataOptions returns InvalidArgument if the options that shape a store's metadata are
+// malformed, or do not suit its mount. posix says whether the store has owners and modes.
+func CheckMetadataOptions(uri string, options map[string]string, posix, readOnly bool) error {
+	const op = "check the options of"
+	for _, name := range []string{OptionFollowSymlinks, OptionChangeTime} {
+		if set, _ := strconv.ParseBool(options[name]); set && !readOnly {
+			return dfs.Errorf(dfs.InvalidArgument, op, uri, "%s needs a read-only mount: add --read-only", name)
+		}
+	}
+
+	for _, name := range []string{OptionOwner, OptionGroup, OptionFileMode, OptionDirMode} {
+		if _, set := options[name]; set && posix {
+			return dfs.Errorf(dfs.InvalidArgument, op, uri,
+				"this store has its own owners and modes: remove the option %s", name)
+		}
+	}
+
+	_, err := ParseModes(options)
+	return err
+}

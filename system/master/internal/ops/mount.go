@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -86,13 +85,6 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (_ ufs.Entr
 	const op = "inspect under store"
 	defer func() { err = ufs.FinalError(err) }() // A mistyped endpoint is no outage to wait for.
 
-	for _, option := range []string{ufs.OptionFollowSymlinks, ufs.OptionChangeTime} {
-		if set, _ := strconv.ParseBool(m.Options[option]); set && !m.ReadOnly {
-			return ufs.Entry{}, dfs.Errorf(dfs.InvalidArgument, op, m.URI,
-				"%s needs a read-only mount: add --read-only", option)
-		}
-	}
-
 	store, err := c.Stores.Open(ctx, m.URI, m.Options)
 	if err != nil {
 		return ufs.Entry{}, dfs.Wrap(err, op, m.URI)
@@ -110,14 +102,7 @@ func inspectStore(ctx context.Context, c *call, m *mounttable.Mount) (_ ufs.Entr
 	m.Symlinks = ufs.HasSymlinks(store)
 	m.POSIX = ufs.IsPOSIX(store)
 	m.InheritsGroup = ufs.Supports[ufs.Hierarchical](store)
-	for _, name := range []string{ufs.OptionOwner, ufs.OptionGroup, ufs.OptionFileMode, ufs.OptionDirMode} {
-		if _, set := m.Options[name]; set && m.POSIX {
-			return root, dfs.Errorf(dfs.InvalidArgument, op, m.URI,
-				"this store has its own owners and modes: remove the option %s", name)
-		}
-	}
-
-	if _, err := ufs.ParseModes(m.Options); err != nil {
+	if err := ufs.CheckMetadataOptions(m.URI, m.Options, m.POSIX, m.ReadOnly); err != nil {
 		return root, err
 	}
 

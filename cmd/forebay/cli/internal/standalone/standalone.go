@@ -263,6 +263,11 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		Path: s.storePath(), URI: s.store.URI, Options: options, SyncInterval: s.cfg.SyncInterval,
 		ReadOnly: s.cfg.ReadOnly || access.Public || access.Commit != "",
 	}
+
+	// The master checks these too, but by then they would have emptied the cache.
+	if err := ufs.CheckMetadataOptions(m.URI, options, access.POSIX, m.ReadOnly); err != nil {
+		return err
+	}
 	if err := s.Dir.Resize(s.cfg.CapacityBytes); err != nil {
 		return err
 	}
