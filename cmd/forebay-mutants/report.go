@@ -41,12 +41,19 @@ func newReport(commit string, args []string, results []result) campaignReport {
 	return r
 }
 
-// commitOf describes the commit of the checkout at root. It returns "" if git fails.
+// commitOf describes the commit of the checkout at root. It returns "" if git fails. As in the
+// Makefile, new results do not make the tree dirty.
 func commitOf(ctx context.Context, root string) string {
-	git := exec.CommandContext(ctx, "git", "describe", "--always", "--dirty")
-	git.Dir = root
-	text, _ := git.Output()
-	return strings.TrimSpace(string(text))
+	text, err := exec.CommandContext(ctx, "git", "-C", root, "describe", "--always").Output()
+	if err != nil {
+		return ""
+	}
+
+	commit := strings.TrimSpace(string(text))
+	if exec.CommandContext(ctx, "git", "-C", root, "diff", "--quiet", "HEAD", "--", ".", ":!results").Run() != nil {
+		commit += "-dirty"
+	}
+	return commit
 }
 
 func count(results []result, outcome string) (n int) {
