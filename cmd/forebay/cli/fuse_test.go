@@ -27,7 +27,7 @@ func testMountRefuses(t *testing.T) {
 		{line: "mount LOCAL --staging-size lots", code: exitUsage, errs: "--staging-size"},
 		{line: "mount LOCAL -o allow_other", code: exitUsage, errs: "mount options as flags"},
 		{line: "mount LOCAL --json -o ro", code: exitUsage, errs: "mount options as flags"},
-		{line: "mount LOCAL -o secret_key=hidden", code: exitUsage, errs: `"-o": it selects`},
+		{line: "mount LOCAL -o secret_key=hidden", code: exitUsage, errs: `"-o": invalid argument: it selects`},
 		{line: "mount s3://bucket", code: exitUsage, errs: "add the directory"},
 		{line: "mount LOCAL --sync never", code: exitUsage, errs: "only to a STORE"},
 		{line: "mount s3://bucket LOCAL --root /d", code: exitUsage, errs: "only to a cluster"},
