@@ -19,7 +19,7 @@ BUF       := $(BIN)/buf-1.66.0
 CSI_SANITY := $(BIN)/csi-sanity-v5.7.0
 PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
-# Everything is built as a release is: see docs/decisions/2026-12-29-no-cgo.md. make lint runs go vet, so go test need not.
+# Everything is built as a release is: see docs/design/testing.md. make lint runs go vet, so go test need not.
 # Only debuggers need DWARF, which slows the compiler and the linker. CI uses no cached results of tests.
 export CGO_ENABLED := 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -trimpath -gcflags=all=-dwarf=false -vet=off $(if $(CI),-count=1)

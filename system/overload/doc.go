@@ -5,5 +5,5 @@
 //   - A Gate shares a server's CPU among users, and makes the excess wait outside the run queue.
 //   - A Bulkhead shares a pool among keys, such as under stores, so that no key can exhaust it.
 //
-// docs/decisions/2026-12-31-overload.md explains the design.
+// docs/design/namespace.md explains the design.
 package overload

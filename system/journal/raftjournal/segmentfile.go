@@ -10,8 +10,8 @@ import (
 
 // zeroAheadBytes is how much of a segment is zero-filled at a time, ahead of the entries. Syncing a
 // write into space that was only preallocated costs a file system transaction, while overwriting
-// does not. On ext4, syncing 6,000 bytes took 0.26 ms without zero-filling and 0.15 ms with it
-// (docs/decisions/2026-11-25-segments-zeroed-ahead.md).
+// does not. On ext4, syncing 6,000 bytes took 0.26 ms without zero-filling and 0.15 ms with it.
+// See docs/design/journal.md.
 const zeroAheadBytes = 512 << 10
 
 var zeros = sync.OnceValue(func() []byte { return make([]byte, zeroAheadBytes) })
