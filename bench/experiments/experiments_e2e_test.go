@@ -79,7 +79,7 @@ func TestQuickRuns(t *testing.T) {
 
 	err = WriteGallery(root)
 	if text, _ := os.ReadFile(theirs); err != nil || string(text) != "mine" {
-		t.Errorf("WriteGallery replaced a README that was written by hand: %v", err)
+		t.Errorf("WriteGallery replaced a README that it had not generated: %v", err)
 	}
 }
 

@@ -168,7 +168,7 @@ func Gallery(root string) ([]byte, error) {
 	return b.Bytes(), nil
 }
 
-// WriteGallery writes the gallery to root/README.md, unless that file was written by hand.
+// WriteGallery writes the gallery to root/README.md, unless that file was not generated.
 func WriteGallery(root string) error {
 	path := filepath.Join(root, readmeFile)
 	if old, err := os.ReadFile(path); err == nil && !bytes.HasPrefix(old, []byte(galleryMark)) {

@@ -191,7 +191,7 @@ func TestBrokenCluster(t *testing.T) {
 	}
 }
 
-// TestReport checks, for hand-made rows, the report's median errors, its grouping by operation, and
+// TestReport checks, for made-up rows, the report's median errors, its grouping by operation, and
 // its explanations of the largest errors.
 func TestReport(t *testing.T) {
 	row := func(op string, real, sim float64, change func(r, s *Sample)) Row {

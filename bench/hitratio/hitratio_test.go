@@ -11,7 +11,7 @@ import (
 	"github.com/forebay/forebay/workloads/trace"
 )
 
-// TestByHand checks hit counts that were worked out by hand from each policy's paper. The first
+// TestByHand checks hit counts that were derived step by step from each policy's paper. The first
 // trace is the one from Belady's anomaly.
 func TestByHand(t *testing.T) {
 	for _, test := range []struct {

@@ -56,7 +56,7 @@ func script(t *testing.T, text string) (ops []*history.Op) {
 	return ops
 }
 
-// TestVerdicts checks hand-written linearizable and non-linearizable histories.
+// TestVerdicts checks fixed linearizable and non-linearizable histories.
 func TestVerdicts(t *testing.T) {
 	for name, c := range map[string]struct {
 		subject string
