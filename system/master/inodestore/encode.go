@@ -15,7 +15,7 @@ import (
 // one key range in listing order. The value is a bit mask of the fields that differ from their
 // defaults, and then those fields and the inode's ID relative to its parent's. The fields that
 // neighboring files tend to share are adjacent, so that block compression removes them together.
-// docs/decisions/2026-12-26-inode-record.md has the measured sizes.
+// results/namespace has the measured sizes.
 //
 // The bits are persistent, so only append to this list. A reader rejects a record with an unknown
 // bit, because it cannot know where that field ends.

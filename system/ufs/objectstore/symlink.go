@@ -17,7 +17,7 @@ import (
 // A symbolic link is an object that has the size ufs.SymlinkObjectBytes, the content type
 // symlinkType, and its target in the metadata symlinkKey. The content repeats the target, so that
 // links with different targets have different versions, and every condition and comparison that
-// protects a file protects a link too. See docs/decisions/2027-01-04-links-in-buckets.md.
+// protects a file protects a link too. See docs/design/stores.md.
 const (
 	symlinkType = "inode/symlink"
 	symlinkKey  = "--symlink-target" // as in GeeseFS; the value is escaped as the path of a URL is
