@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/bench/harness"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // The kinds of Op.
@@ -243,7 +244,7 @@ func (t *Tree) CreateWith(ctx context.Context, run Runner) error {
 	}
 
 	for after, more := "", true; more; {
-		page, rest, err := t.ListKeys(ctx, "", after, "")
+		page, rest, err := t.ListKeys(ctx, "", ufs.KeyRange{After: after})
 		var files []Op
 		for i := 0; i < len(page) && err == nil; i++ {
 			after = page[i].Name

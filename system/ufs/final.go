@@ -161,7 +161,7 @@ func (w finalWriter) Commit(ctx context.Context, o CommitOptions) (Entry, error)
 }
 
 // ListKeys implements KeyLister.
-func (f final) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
-	page, more, err = ListKeys(ctx, f.Store, dir, after, before)
+func (f final) ListKeys(ctx context.Context, dir string, keys KeyRange) (page []Entry, more bool, err error) {
+	page, more, err = ListKeys(ctx, f.Store, dir, keys)
 	return page, more, OutageError(err)
 }

@@ -285,9 +285,9 @@ func (m *metered) Mkdir(ctx context.Context, path string, a Attributes) error {
 }
 
 // ListKeys implements KeyLister.
-func (m *metered) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
+func (m *metered) ListKeys(ctx context.Context, dir string, keys KeyRange) (page []Entry, more bool, err error) {
 	err = m.time(ctx, OpList, dir, func() error {
-		page, more, err = ListKeys(ctx, m.Store, dir, after, before)
+		page, more, err = ListKeys(ctx, m.Store, dir, keys)
 		return err
 	})
 	return page, more, err

@@ -18,10 +18,10 @@ type sortedKeys struct {
 	requests int
 }
 
-func (s *sortedKeys) ListKeys(_ context.Context, _, after, _ string) (page []ufs.Entry, more bool, err error) {
+func (s *sortedKeys) ListKeys(_ context.Context, _ string, r ufs.KeyRange) (page []ufs.Entry, more bool, err error) {
 	s.requests++
 	for _, key := range s.keys {
-		if key > after {
+		if key > r.After {
 			page = append(page, ufs.Entry{Name: key})
 		}
 	}

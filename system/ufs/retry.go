@@ -506,7 +506,7 @@ func (rr *retryReader) Close() error {
 }
 
 // ListKeys implements KeyLister.
-func (r *retry) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
-	_, err = r.do(ctx, func() error { page, more, err = ListKeys(ctx, r.Store, dir, after, before); return err })
+func (r *retry) ListKeys(ctx context.Context, dir string, keys KeyRange) (page []Entry, more bool, err error) {
+	_, err = r.do(ctx, func() error { page, more, err = ListKeys(ctx, r.Store, dir, keys); return err })
 	return page, more, err
 }

@@ -199,9 +199,9 @@ func (t *throttle) Mkdir(ctx context.Context, path string, a Attributes) error {
 }
 
 // ListKeys implements KeyLister.
-func (t *throttle) ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error) {
+func (t *throttle) ListKeys(ctx context.Context, dir string, keys KeyRange) (page []Entry, more bool, err error) {
 	if err := t.requests.take(ctx, "list", dir, 1); err != nil {
 		return nil, false, err
 	}
-	return ListKeys(ctx, t.Store, dir, after, before)
+	return ListKeys(ctx, t.Store, dir, keys)
 }

@@ -13,20 +13,31 @@ import (
 // KeyLister is implemented by object stores, which can list many directories in one request. Check
 // for it with Supports, because the wrappers always implement it.
 type KeyLister interface {
-	// ListKeys returns the first page of the objects below dir whose keys are greater than after
-	// and less than before, in ascending byte order. An empty bound is no bound. Keys are relative
-	// to dir, and are returned in Entry.Name as they are, even if they are not valid paths. more is
-	// false if the page is the last, and only the last page may be empty.
-	ListKeys(ctx context.Context, dir, after, before string) (page []Entry, more bool, err error)
+	// ListKeys returns the first page of the objects below dir whose keys are in r, in ascending
+	// byte order. Keys are relative to dir, and are returned in Entry.Name as they are, even if they
+	// are not valid paths. more is false if the page is the last, and only the last page may be
+	// empty.
+	ListKeys(ctx context.Context, dir string, r KeyRange) (page []Entry, more bool, err error)
+}
+
+// KeyRange selects keys. The zero value selects all.
+type KeyRange struct {
+	// After and Before are exclusive bounds. An empty bound is no bound.
+	After, Before string
+	// Shallow returns one entry for each subdirectory instead of its keys. A store may refuse that
+	// with UnsupportedFeature.
+	Shallow bool
+	// Prefix selects the children whose names begin with it. It needs Shallow.
+	Prefix string
 }
 
 // ListKeys calls ListKeys on the outermost layer of s that has it.
-func ListKeys(ctx context.Context, s Store, dir, after, before string) ([]Entry, bool, error) {
+func ListKeys(ctx context.Context, s Store, dir string, r KeyRange) ([]Entry, bool, error) {
 	inner, ok := As[KeyLister](s)
 	if !ok {
 		return nil, false, dfs.Errorf(dfs.UnsupportedFeature, "list", dir, "this under store has no flat listing")
 	}
-	return inner.ListKeys(ctx, dir, after, before)
+	return inner.ListKeys(ctx, dir, r)
 }
 
 // Key returns the name by which e sorts in a TreeListing: a directory's name ends with a slash.
@@ -54,6 +65,11 @@ type TreeListing struct {
 	Dir   string
 	// Shallow restricts the listing to the children of Dir.
 	Shallow bool
+	// Prefix restricts a shallow listing to the children whose names begin with it.
+	Prefix string
+	// Splits, for a shallow listing, has ascending names that divide the directory into ranges of at
+	// most a page. An object store lists those in parallel. They need not exist.
+	Splits []string
 	// Visit receives the entries in pages, which it may keep and modify. An error ends the listing.
 	Visit func([]Entry) error
 	// Skip is called with the key of a subdirectory that cannot be listed completely, because it is
@@ -77,11 +93,16 @@ var fetchEntries = host.NewLimit("ufs.fetchEntries", 4*listPageEntries, 2)
 func (t TreeListing) Run(ctx context.Context, after string) error {
 	ctx, cancel := t.Host.WithCancel(ctx)
 	l := &treeLister{TreeListing: t, ctx: ctx, flat: !t.Shallow && Supports[KeyLister](t.Store)}
-	if !t.Shallow {
-		l.fetches = host.NewGroup(t.Host, treeParallelism)
-		defer func() { _ = l.fetches.Wait(context.Background()) }() // Fetches return no errors.
-	}
+	l.fetches = host.NewGroup(t.Host, treeParallelism)
+	defer func() { _ = l.fetches.Wait(context.Background()) }() // Fetches return no errors.
 	defer cancel()
+
+	ranged := after != "" || t.Prefix != "" || len(t.Splits) > 0
+	if t.Shallow && ranged && Supports[KeyLister](t.Store) {
+		if listed, err := l.listRanges(after); listed {
+			return err
+		}
+	}
 	return l.list("", after)
 }
 
@@ -138,6 +159,12 @@ func (l *treeLister) list(prefix, after string) error {
 	for e, err := range l.children(prefix, after[len(prefix):]) {
 		if err != nil {
 			return l.failed(&q, err)
+		}
+		if !strings.HasPrefix(e.Name, l.Prefix) {
+			if e.Unmappable == "" && e.Key() > l.Prefix {
+				break
+			}
+			continue
 		}
 		if err := q.add(e); err != nil {
 			return err
@@ -215,7 +242,7 @@ func (l *treeLister) keysOutsideRepositories(after, before string) (page []Entry
 	}
 
 	for {
-		keys, more, err := ListKeys(l.ctx, l.Store, l.Dir, after, before)
+		keys, more, err := ListKeys(l.ctx, l.Store, l.Dir, KeyRange{After: after, Before: before})
 		page = keys[:0]
 		for _, e := range keys {
 			after = e.Name

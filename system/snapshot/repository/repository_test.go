@@ -157,12 +157,12 @@ type flatStore struct {
 	listings int
 }
 
-func (s *flatStore) ListKeys(ctx context.Context, dir, after, _ string) (all []ufs.Entry, more bool, err error) {
+func (s *flatStore) ListKeys(ctx context.Context, dir string, r ufs.KeyRange) (all []ufs.Entry, more bool, err error) {
 	s.listings++
 	err = ufs.TreeListing{Host: s.h, Store: s.Store, Dir: dir, Visit: func(page []ufs.Entry) error {
 		all = append(all, page...)
 		return nil
-	}}.Run(ctx, after)
+	}}.Run(ctx, r.After)
 	return all[:min(len(all), 10)], len(all) > 10, err
 }
 

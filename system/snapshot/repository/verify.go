@@ -267,7 +267,7 @@ func (r *Repository) listCurrent(
 		}
 
 		after := next()
-		page, more, err := ufs.ListKeys(ctx, store, dir, after, "")
+		page, more, err := ufs.ListKeys(ctx, store, dir, ufs.KeyRange{After: after})
 		if err != nil && !IsMissing(err) {
 			return nil, err
 		}

@@ -276,8 +276,8 @@ func (r *reloadingStore) Mkdir(ctx context.Context, path string, a ufs.Attribute
 }
 
 // ListKeys implements ufs.KeyLister.
-func (r *reloadingStore) ListKeys(ctx context.Context, dir, after, before string) ([]ufs.Entry, bool, error) {
-	return ufs.ListKeys(ctx, r.get(ctx), dir, after, before)
+func (r *reloadingStore) ListKeys(ctx context.Context, dir string, keys ufs.KeyRange) ([]ufs.Entry, bool, error) {
+	return ufs.ListKeys(ctx, r.get(ctx), dir, keys)
 }
 
 func (r *reloadingStore) Close() error {

@@ -91,31 +91,33 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 type flatStore struct{ *Store }
 
 // ListKeys implements ufs.KeyLister.
-func (s flatStore) ListKeys(ctx context.Context, dir, after, before string) (page []ufs.Entry, more bool, err error) {
+func (s flatStore) ListKeys(ctx context.Context, dir string, r ufs.KeyRange) (page []ufs.Entry, more bool, err error) {
 	if err := s.begin(ctx, "list", dir); err != nil {
 		return nil, false, err
 	}
 
 	root := s.dirKey(dir)
-	startAfter := ""
-	if after != "" {
-		startAfter = root + after
+	q := Query{Prefix: root + r.Prefix, Delimited: r.Shallow, Limit: pageKeys}
+	if !r.Shallow {
+		q.Prefix = root + commonDirectory(r.After, r.Before)
 	}
-
-	prefix := root + commonDirectory(after, before)
-	if len(prefix) > maxKeyBytes {
+	if r.After != "" {
+		q.StartAfter = root + r.After
+	}
+	if len(q.Prefix) > maxKeyBytes {
 		return nil, false, nil
 	}
 
-	for token := ""; ; { // A page of delete markers is empty, but need not be the last.
-		result, err := s.page(ctx, Query{Prefix: prefix, StartAfter: startAfter, Token: token, Limit: pageKeys})
+	for { // A page of delete markers is empty, but need not be the last.
+		result, err := s.page(ctx, q)
 		if err != nil {
 			return nil, false, dfs.Wrap(err, "list", dir)
 		}
 
-		token, more = result.Next, result.Next != ""
-		objects, limit := result.Objects, root+before
-		if end := slices.IndexFunc(objects, func(o Object) bool { return before != "" && o.Key >= limit }); end >= 0 {
+		q.Token, more = result.Next, result.Next != ""
+		objects, limit := withPrefixes(result, q.StartAfter), root+r.Before
+		beyond := func(o Object) bool { return r.Before != "" && o.Key >= limit }
+		if end := slices.IndexFunc(objects, beyond); end >= 0 {
 			objects = objects[:end]
 			more = false
 		}
@@ -133,6 +135,22 @@ func (s flatStore) ListKeys(ctx context.Context, dir, after, before string) (pag
 			return page, more, nil
 		}
 	}
+}
+
+// withPrefixes returns the objects of a page and, as directories, its common prefixes that are
+// greater than after, all in the order of their keys.
+func withPrefixes(page Page, after string) []Object {
+	objects := page.Objects
+	for _, prefix := range page.Prefixes {
+		if prefix > after { // A server repeats the prefix in which a listing starts.
+			objects = append(objects, Object{Key: prefix, Dir: true})
+		}
+	}
+
+	if len(page.Prefixes) > 0 {
+		slices.SortFunc(objects, func(a, b Object) int { return strings.Compare(a.Key, b.Key) })
+	}
+	return objects
 }
 
 // commonDirectory returns the key of the deepest directory that holds all keys between after and

@@ -155,7 +155,12 @@ func (s *Store) List(ctx context.Context, dir, after string) iter.Seq2[ufs.Entry
 }
 
 // ListKeys implements ufs.KeyLister. Every directory has an entry.
-func (s *Store) ListKeys(ctx context.Context, dir, after, before string) (page []ufs.Entry, more bool, err error) {
+func (s *Store) ListKeys(ctx context.Context, dir string, r ufs.KeyRange) (page []ufs.Entry, more bool, err error) {
+	if r.Shallow {
+		return nil, false, dfs.Errorf(dfs.UnsupportedFeature, "list", dir, "this store lists only whole trees by key")
+	}
+
+	after, before := r.After, r.Before
 	d, err := s.findDirectory(ctx, dir)
 	if dfs.IsKind(err, dfs.NotFound) || dfs.IsKind(err, dfs.NotDirectory) {
 		return nil, false, nil

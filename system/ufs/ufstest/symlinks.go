@@ -47,7 +47,7 @@ func (f *fixture) wantSymlink(path, target string) ufs.Entry {
 	check("a listing", listed)
 
 	if ufs.Supports[ufs.KeyLister](f.s) {
-		page, _, err := ufs.ListKeys(f.ctx, f.s, "", "", "")
+		page, _, err := ufs.ListKeys(f.ctx, f.s, "", ufs.KeyRange{})
 		f.ok("list keys", err)
 
 		listed = ufs.Entry{}
