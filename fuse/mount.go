@@ -13,6 +13,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/forebay/forebay/fuse/internal/dataset"
+	"github.com/forebay/forebay/fuse/internal/descriptors"
 	"github.com/forebay/forebay/fuse/internal/general"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
@@ -202,7 +203,7 @@ func newMounted(c *client.Client, o Options) *Mounted {
 		Config: cfg, Staging: stagingDir,
 		BackingFiles: m.backingFiles, Disconnected: m.conn.Disconnected(),
 		NoSymlinks: o.NoSymlinks, NoXattrs: o.NoXattrs,
-		ReadOnly: o.ReadOnly, LocalLocks: o.LocalLocks,
+		ReadOnly: o.ReadOnly, LocalLocks: o.LocalLocks, ThreadWrites: descriptors.Writes,
 		CanMapDirect: func() bool { return m.conn.Attached() && m.conn.Supports(fuse.CAP_DIRECT_IO_ALLOW_MMAP) },
 	})
 

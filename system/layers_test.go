@@ -35,7 +35,7 @@ var layers = [][]string{
 		"system/master/inodestore/inodestoretest"},
 	{"system/ufs/s3", "system/ufs/gcs", "system/ufs/azure", "system/ufs/swift", "system/ufs/hf", "system/ufs/ufstest"},
 	{"system/ufs/drivers", "system/ufs/probe", "system/worker/blockstore", "system/worker/prepared",
-		"system/master/internal/metasync"},
+		"system/master/internal/metasync", "system/master/internal/bulk"},
 	// The components of a leading master.
 	{"system/master/internal/leadership", "system/master/internal/activity", "system/master/internal/authority"},
 	{"system/master/internal/blockmanager", "system/master/internal/understore", "system/master/internal/sessions",

@@ -64,6 +64,8 @@ type Usage struct {
 	UnsentFiles    int64    `json:"unsentFiles"`
 	// UploadError is the reason why one of the pending uploads has failed, if any has.
 	UploadError string `json:"uploadError,omitempty"`
+	// StoreError, if set, says why the under store refuses the mount's requests.
+	StoreError string `json:"storeError,omitempty"`
 	// Error, if set, says why the other fields are incomplete.
 	Error string `json:"error,omitempty"`
 }

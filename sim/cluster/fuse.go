@@ -78,7 +78,6 @@ func (m *FUSEMount) start() {
 func (m *FUSEMount) startDaemon() error {
 	c, err := m.c.ClientOn(m.Daemon, func(cfg *hostclient.Config) {
 		cfg.MetadataCache = true
-		cfg.TrustListings = true
 		cfg.Coalescer.Linger = rpc.DefaultLinger
 		cfg.WriteType = m.cfg.WriteType
 	})

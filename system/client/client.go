@@ -69,9 +69,9 @@ type Config struct {
 	// MetadataCacheBytes limits the memory of that cache, in which a file takes about 150 bytes.
 	// The default is 512 MiB.
 	MetadataCacheBytes int64
-	// TrustListings lets Stat report a name as missing because a listing within the sync interval
-	// lacked it, as a FUSE mount does. Otherwise every miss costs a lookup in the under store, and
-	// sees what another program has just created. MetadataCache implies it.
+	// TrustListings lets Stat and Open rely on any listing within the sync interval, also for a
+	// missing name, as if all the client's work were bulk work. With an explicit sync interval,
+	// MetadataCache implies it.
 	TrustListings bool
 
 	// KeepAlive is the interval at which sessions are renewed. The default is 30 s.
@@ -165,7 +165,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 		KeepAlive: cfg.KeepAlive, WorkerListAge: cfg.WorkerListAge, ReadType: cfg.ReadType,
 		ReadaheadBytes: cfg.ReadaheadBytes, ReadBufferBytes: cfg.ReadBufferBytes,
 		DisableShortCircuit: cfg.DisableShortCircuit, MetadataCache: cfg.MetadataCache, Pin: env.Pin,
-		TrustListings: cfg.TrustListings || cfg.MetadataCache, Coalescer: env.Coalescer,
+		TrustListings: cfg.TrustListings, Coalescer: env.Coalescer,
 		DisablePrefetch: cfg.DisablePrefetch, MetadataCacheBytes: cfg.MetadataCacheBytes,
 	}, transportConn)
 	if err != nil {

@@ -166,11 +166,26 @@ func (c *Client) Symlink(ctx context.Context, target, name string, opts ...Symli
 	return err
 }
 
-// CreateEmpty creates an empty file in a single operation, without a worker. Unless the write type
-// is MUST_CACHE, the file reaches the under store shortly afterwards. It accepts the options of
-// Create, except WithOverwrite.
+// CreateEmpty creates an empty file, which is stored as its write type requires. With MUST_CACHE and
+// ASYNC_THROUGH that takes a single operation, and no worker. It accepts the options of Create,
+// except WithOverwrite.
 func (c *Client) CreateEmpty(ctx context.Context, name string, opts ...CreateOption) (*dfs.FileStatus, error) {
-	return c.createEmpty(ctx, name, option.Apply(c.withMode(0o644), opts))
+	o := option.Apply(c.withMode(0o644), opts)
+	if o.WriteType == dfs.WriteMustCache || o.WriteType == dfs.WriteAsyncThrough || o.Overwrite {
+		return c.createEmpty(ctx, name, o) // The master refuses an overwrite.
+	}
+
+	w, err := c.p.Data.Create(ctx, clean(name), o)
+	if err != nil {
+		return nil, err
+	}
+	if err := w.Close(); err != nil {
+		return nil, err
+	}
+
+	s := *w.Status()
+	s.Completed, s.Persist, s.Token = true, dfs.Persisted, ""
+	return &s, nil
 }
 
 func (c *Client) createEmpty(ctx context.Context, name string, o options) (*dfs.FileStatus, error) {

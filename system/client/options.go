@@ -61,6 +61,25 @@ type VersionOption interface {
 // is still loaded.
 func WithoutSync() SyncOption { return WithSyncInterval(dfs.SyncNever) }
 
+// AsBulkWork lets a call rely on the syncs within the interval dfs.SyncAuto, as bulk work does.
+// Stat still asks the under store about a missing name.
+func AsBulkWork() SyncOption { return option.Func(func(o *options) { o.Bulk = true }) }
+
+// ForRange says that only a range of the file will be read. Such calls in quick succession count as
+// one open. id is dfs.RangesFollow or a dfs.RangeID.
+//
+// Unstable: for Forebay's own packages.
+func ForRange(id uint64) SyncOption { return option.Func(func(o *options) { o.Range = id }) }
+
+// WithPartialSync lets List sync only the first page of the names that it wants, which begin with
+// prefix. The caller must ignore other names. If the sync has ended early, List first calls stop with
+// the last key that the caller may use. A directory's key is its name and a slash.
+//
+// Unstable: for Forebay's own packages.
+func WithPartialSync(prefix string, stop func(key string)) ListOption {
+	return option.Func(func(o *options) { o.SyncPrefix, o.SyncedUntil = prefix, stop })
+}
+
 // WithUnmappable makes List and WalkDir call f for each directory that has under-store entries
 // whose names are not valid in a Forebay path. f is called before the directory's first entry is
 // returned. Listings omit such entries, so a caller that must account for everything in the under
@@ -215,7 +234,8 @@ func WithResumeAfter(name string) ListOption {
 }
 
 // WithinWalk marks List as a step of a recursive listing that began at the given time. With a sync
-// interval of 0, the whole tree can then be listed at once in the under store. WalkDir sets it.
+// interval of 0 or dfs.SyncAuto, any sync since then suffices, so the whole tree can be listed at
+// once in the under store. WalkDir sets it.
 func WithinWalk(began time.Time) ListOption {
 	return option.Func(func(o *options) { o.WalkBegan = began })
 }

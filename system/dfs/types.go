@@ -2,6 +2,7 @@ package dfs
 
 import (
 	"fmt"
+	"hash/crc32"
 	"math"
 	"strings"
 	"time"
@@ -259,13 +260,24 @@ func (s *FileStatus) Blocks() uint32 {
 const (
 	// SyncNever loads metadata once and never compares it again.
 	SyncNever time.Duration = -1
-	// SyncAuto is the default for new mounts. It is MinAutoSync, but a directory that has been
-	// unchanged for longer is trusted for that long, up to MaxAutoSync.
+	// SyncAuto is the default for new mounts. Listings, opens and missing names ask the under store.
+	// Bulk work, such as an epoch, relies on listings for MinAutoSync instead, or for as long as the
+	// directory has been unchanged, up to MaxAutoSync.
 	SyncAuto time.Duration = -2
 
 	MinAutoSync = time.Minute
 	MaxAutoSync = 10 * time.Minute
 )
+
+// RangesFollow is the ID of a ranged read that has not chosen its ranges yet; see RangeID.
+//
+// Unstable: for Forebay's own packages.
+const RangesFollow uint64 = 1
+
+// RangeID identifies a range of a file, in any notation, for proto.GetStatus.range.
+//
+// Unstable: for Forebay's own packages.
+func RangeID(text string) uint64 { return uint64(crc32.ChecksumIEEE([]byte(text))) + RangesFollow + 1 }
 
 // NeverSyncs reports whether a sync interval means SyncNever, as every negative one but SyncAuto
 // does.

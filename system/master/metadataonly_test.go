@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
-	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -101,51 +100,4 @@ func (r *rig) persist(worker string, lease uint64) {
 		r.heartbeat(&proto.HeartbeatRequest{Worker: worker, Lease: lease, Persisted: r.runPersist(c, "data")})
 	}
 	r.sleep(100 * time.Millisecond)
-}
-
-// TestEmptyFilesWait checks that a new empty file is persisted only after a delay, even if its
-// modification time is in the future.
-func TestEmptyFilesWait(t *testing.T) {
-	onVirtualTime(t, func(r *rig) {
-		r.must(opMount("/m", "mem://a", false))
-		lease := r.registerWorker("w1", nil)
-		persistPaths := func() (paths []string) {
-			for _, c := range r.commands("w1", lease, proto.WorkerCommand_PERSIST) {
-				paths = append(paths, c.UfsPath)
-			}
-			return paths
-		}
-
-		empty := opCreate("/m/written", dfs.WriteAsyncThrough)
-		empty.GetCreateFile().Empty = true
-		r.must(empty)
-		over := opCreate("/m/written", dfs.WriteAsyncThrough)
-		over.GetCreateFile().Overwrite = true
-		writing := r.must(over).Status
-
-		for _, p := range []string{"/m/gone", "/m/stays", "/m/future"} {
-			r.writeAsync(p, "", 0)
-		}
-
-		future := r.h.Now().Add(time.Hour).UnixNano()
-		r.must(&proto.Operation{
-			Kind: &proto.Operation_SetAttribute{SetAttribute: &proto.SetAttribute{Path: "/m/future", ModTime: &future}},
-		})
-		r.sleep(persister.EmptyFileDelay / 2)
-		r.must(opRemove("/m/gone", false))
-		if p := persistPaths(); len(p) != 1 || p[0] != "future" {
-			t.Errorf("at once: %v", p)
-		}
-
-		r.sleep(2 * persister.EmptyFileDelay)
-		if p := persistPaths(); len(p) != 1 || p[0] != "stays" {
-			t.Errorf("after a while: %v", p)
-		}
-
-		r.must(opComplete(writing, dfs.WriteAsyncThrough, 4, "w1"))
-		r.sleep(persister.EmptyFileDelay / 2)
-		if p := persistPaths(); len(p) != 1 || p[0] != "written" {
-			t.Errorf("once it is written: %v", p)
-		}
-	})
 }

@@ -205,7 +205,7 @@ func TestPersistEmptyFile(t *testing.T) {
 		r.sleep(DefaultWorkerLostAfter + 5*time.Second) // w0 is now lost.
 		lease := r.registerWorker("w1", nil)
 		r.writeAsync("/m/empty", "", 0)
-		r.sleep(persister.EmptyFileDelay + time.Second)
+		r.sleep(time.Second)
 		if c := r.commands("w1", lease, proto.WorkerCommand_PERSIST); len(c) != 1 || c[0].Length != 0 {
 			t.Errorf("received %v", c)
 		}

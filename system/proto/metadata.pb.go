@@ -317,6 +317,7 @@ type FreshnessQuery struct {
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Children      bool                   `protobuf:"varint,2,opt,name=children,proto3" json:"children,omitempty"` // the read is a listing
 	SyncInterval  int64                  `protobuf:"varint,3,opt,name=sync_interval,json=syncInterval,proto3" json:"sync_interval,omitempty"`
+	Current       bool                   `protobuf:"varint,4,opt,name=current,proto3" json:"current,omitempty"` // the read needs what the under store has now, unless it is bulk work
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -370,6 +371,13 @@ func (x *FreshnessQuery) GetSyncInterval() int64 {
 		return x.SyncInterval
 	}
 	return 0
+}
+
+func (x *FreshnessQuery) GetCurrent() bool {
+	if x != nil {
+		return x.Current
+	}
+	return false
 }
 
 type ReadIndexResponse struct {
@@ -1732,7 +1740,12 @@ type Result struct {
 	Resolved         *Resolved   `protobuf:"bytes,50,opt,name=resolved,proto3" json:"resolved,omitempty"` // set if symbolic links were followed, even if the operation then failed
 	// The path of a GetStatus, ListStatus, GetUsage or LocateBlocks is in this dataset snapshot. The
 	// master has not executed the operation. The client does, at resolved.path if that is set.
-	SnapshotGrant *SnapshotGrant     `protobuf:"bytes,51,opt,name=snapshot_grant,json=snapshotGrant,proto3" json:"snapshot_grant,omitempty"`
+	SnapshotGrant *SnapshotGrant `protobuf:"bytes,51,opt,name=snapshot_grant,json=snapshotGrant,proto3" json:"snapshot_grant,omitempty"`
+	// If not empty, ListStatus.partial_sync has ended at this key. A directory's key ends with a slash.
+	SyncedUntil []byte `protobuf:"bytes,56,opt,name=synced_until,json=syncedUntil,proto3" json:"synced_until,omitempty"`
+	// For CreateFile.readable: the file is written through to a store that other programs may write,
+	// outside bulk work. So an exclusive create must take the name there before it reports success.
+	ClaimName     bool               `protobuf:"varint,57,opt,name=claim_name,json=claimName,proto3" json:"claim_name,omitempty"`
 	Snapshots     []*DatasetSnapshot `protobuf:"bytes,52,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2018,6 +2031,20 @@ func (x *Result) GetSnapshotGrant() *SnapshotGrant {
 		return x.SnapshotGrant
 	}
 	return nil
+}
+
+func (x *Result) GetSyncedUntil() []byte {
+	if x != nil {
+		return x.SyncedUntil
+	}
+	return nil
+}
+
+func (x *Result) GetClaimName() bool {
+	if x != nil {
+		return x.ClaimName
+	}
+	return false
 }
 
 func (x *Result) GetSnapshots() []*DatasetSnapshot {
@@ -3843,9 +3870,16 @@ type GetStatus struct {
 	// client cannot know which tree that reaches.
 	LinkedMaxAgeNs int64 `protobuf:"varint,15,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
 	// A client that will change the real path says so, and gets the refusals that the change would.
-	Purpose       Purpose `protobuf:"varint,16,opt,name=purpose,proto3,enum=forebay.v1.Purpose" json:"purpose,omitempty"`
-	IfParent      uint64  `protobuf:"varint,17,opt,name=if_parent,json=ifParent,proto3" json:"if_parent,omitempty"`    // if not 0, fail with STALE unless the entry is in this directory
-	OnlyKnown     bool    `protobuf:"varint,18,opt,name=only_known,json=onlyKnown,proto3" json:"only_known,omitempty"` // never ask the under store, not even about a name that the namespace lacks
+	Purpose   Purpose `protobuf:"varint,16,opt,name=purpose,proto3,enum=forebay.v1.Purpose" json:"purpose,omitempty"`
+	IfParent  uint64  `protobuf:"varint,17,opt,name=if_parent,json=ifParent,proto3" json:"if_parent,omitempty"`    // if not 0, fail with STALE unless the entry is in this directory
+	OnlyKnown bool    `protobuf:"varint,18,opt,name=only_known,json=onlyKnown,proto3" json:"only_known,omitempty"` // never ask the under store, not even about a name that the namespace lacks
+	// With the sync interval "auto", rely on syncs within the interval, as bulk work does. Otherwise
+	// the leader decides whether the request is bulk work, and asks the under store if it is not.
+	Bulk bool `protobuf:"varint,19,opt,name=bulk,proto3" json:"bulk,omitempty"`
+	// If not 0, the caller will read only a range of the file, and this identifies the range. Such
+	// requests in quick succession ask the under store once. The value 1 stands for a caller that
+	// chooses its ranges after the reply, and always asks.
+	Range         uint64 `protobuf:"fixed64,20,opt,name=range,proto3" json:"range,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3992,6 +4026,20 @@ func (x *GetStatus) GetOnlyKnown() bool {
 	return false
 }
 
+func (x *GetStatus) GetBulk() bool {
+	if x != nil {
+		return x.Bulk
+	}
+	return false
+}
+
+func (x *GetStatus) GetRange() uint64 {
+	if x != nil {
+		return x.Range
+	}
+	return 0
+}
+
 // CacheLease says what a client may cache of a result. Its times are measured from the request, and
 // end when the metadata needs a sync with the under store. An invalidation ends them sooner.
 type CacheLease struct {
@@ -4007,7 +4055,14 @@ type CacheLease struct {
 	// For ListStatus, the lease covers that the page's range has no other names.
 	Absence bool `protobuf:"varint,5,opt,name=absence,proto3" json:"absence,omitempty"`
 	// For ListStatus, sorted names in that range which the lease does not cover.
-	Except        []string `protobuf:"bytes,6,rep,name=except,proto3" json:"except,omitempty"`
+	Except []string `protobuf:"bytes,6,rep,name=except,proto3" json:"except,omitempty"`
+	// The under-store mount has the sync interval "auto", so a client may use its cache for opens and
+	// for missing names only during bulk work.
+	OnlyInBulk bool `protobuf:"varint,7,opt,name=only_in_bulk,json=onlyInBulk,proto3" json:"only_in_bulk,omitempty"`
+	// If not 0, opens in the directory of the path belong to the bulk work with this ID.
+	BulkId uint64 `protobuf:"varint,8,opt,name=bulk_id,json=bulkId,proto3" json:"bulk_id,omitempty"`
+	// How long the client may assume that this work goes on, in all directories that belong to it.
+	BulkNs        int64 `protobuf:"varint,9,opt,name=bulk_ns,json=bulkNs,proto3" json:"bulk_ns,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4084,6 +4139,27 @@ func (x *CacheLease) GetExcept() []string {
 	return nil
 }
 
+func (x *CacheLease) GetOnlyInBulk() bool {
+	if x != nil {
+		return x.OnlyInBulk
+	}
+	return false
+}
+
+func (x *CacheLease) GetBulkId() uint64 {
+	if x != nil {
+		return x.BulkId
+	}
+	return 0
+}
+
+func (x *CacheLease) GetBulkNs() int64 {
+	if x != nil {
+		return x.BulkNs
+	}
+	return 0
+}
+
 type ListStatus struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Path         string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
@@ -4096,13 +4172,21 @@ type ListStatus struct {
 	// The request begins a listing, although start_after is set. Only a first page causes a sync.
 	FirstPage bool `protobuf:"varint,8,opt,name=first_page,json=firstPage,proto3" json:"first_page,omitempty"`
 	// If not 0, the listing is a step of a recursive one that began this long ago. Any sync since
-	// then satisfies an interval of 0, so the leader can list the whole tree at once.
+	// then satisfies an interval of 0 or "auto", so the leader can list the whole tree at once.
 	WalkNs         int64  `protobuf:"varint,9,opt,name=walk_ns,json=walkNs,proto3" json:"walk_ns,omitempty"`
 	MaxAgeNs       int64  `protobuf:"varint,10,opt,name=max_age_ns,json=maxAgeNs,proto3" json:"max_age_ns,omitempty"` // as in GetStatus
 	LinkedMaxAgeNs int64  `protobuf:"varint,11,opt,name=linked_max_age_ns,json=linkedMaxAgeNs,proto3" json:"linked_max_age_ns,omitempty"`
 	StreamId       uint64 `protobuf:"varint,12,opt,name=stream_id,json=streamId,proto3" json:"stream_id,omitempty"` // as in GetStatus
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	Bulk           bool   `protobuf:"varint,13,opt,name=bulk,proto3" json:"bulk,omitempty"`                         // as in GetStatus, for a listing that only fills a cache
+	// If not 0, a random number for the thread or client that lists. The leader recognizes a walk
+	// without walk_ns by the listings of one walker.
+	Walker uint64 `protobuf:"fixed64,14,opt,name=walker,proto3" json:"walker,omitempty"`
+	// The leader may sync only the next page of the names that follow start_after and begin with
+	// sync_prefix. The caller must ignore other names, and those beyond Result.synced_until.
+	PartialSync   bool   `protobuf:"varint,15,opt,name=partial_sync,json=partialSync,proto3" json:"partial_sync,omitempty"`
+	SyncPrefix    string `protobuf:"bytes,16,opt,name=sync_prefix,json=syncPrefix,proto3" json:"sync_prefix,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListStatus) Reset() {
@@ -4217,6 +4301,34 @@ func (x *ListStatus) GetStreamId() uint64 {
 		return x.StreamId
 	}
 	return 0
+}
+
+func (x *ListStatus) GetBulk() bool {
+	if x != nil {
+		return x.Bulk
+	}
+	return false
+}
+
+func (x *ListStatus) GetWalker() uint64 {
+	if x != nil {
+		return x.Walker
+	}
+	return 0
+}
+
+func (x *ListStatus) GetPartialSync() bool {
+	if x != nil {
+		return x.PartialSync
+	}
+	return false
+}
+
+func (x *ListStatus) GetSyncPrefix() string {
+	if x != nil {
+		return x.SyncPrefix
+	}
+	return ""
 }
 
 // NoteAccess reports reads that no worker saw, such as FUSE passthrough reads.
@@ -5084,9 +5196,8 @@ type AbandonFile struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Inode   uint64                 `protobuf:"varint,1,opt,name=inode,proto3" json:"inode,omitempty"`
 	Version uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	// After CreateFile.readable: the file is meant to be empty, so persist it unless it has been
-	// written. The caller's write need not be open any longer.
-	KeepEmpty     bool `protobuf:"varint,3,opt,name=keep_empty,json=keepEmpty,proto3" json:"keep_empty,omitempty"`
+	// Deprecated: Marked as deprecated in forebay/v1/metadata.proto.
+	KeepEmpty     bool `protobuf:"varint,3,opt,name=keep_empty,json=keepEmpty,proto3" json:"keep_empty,omitempty"` // ignored
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5135,6 +5246,7 @@ func (x *AbandonFile) GetVersion() uint64 {
 	return 0
 }
 
+// Deprecated: Marked as deprecated in forebay/v1/metadata.proto.
 func (x *AbandonFile) GetKeepEmpty() bool {
 	if x != nil {
 		return x.KeepEmpty
@@ -6665,11 +6777,12 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x12\n" +
 	"\x10AnnounceResponse\"H\n" +
 	"\x10ReadIndexRequest\x124\n" +
-	"\aqueries\x18\x01 \x03(\v2\x1a.forebay.v1.FreshnessQueryR\aqueries\"e\n" +
+	"\aqueries\x18\x01 \x03(\v2\x1a.forebay.v1.FreshnessQueryR\aqueries\"\x7f\n" +
 	"\x0eFreshnessQuery\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
 	"\bchildren\x18\x02 \x01(\bR\bchildren\x12#\n" +
-	"\rsync_interval\x18\x03 \x01(\x03R\fsyncInterval\"?\n" +
+	"\rsync_interval\x18\x03 \x01(\x03R\fsyncInterval\x12\x18\n" +
+	"\acurrent\x18\x04 \x01(\bR\acurrent\"?\n" +
 	"\x11ReadIndexResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05fresh\x18\x02 \x03(\bR\x05fresh\"\x93\x01\n" +
@@ -6783,7 +6896,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\fpin_snapshot\x18T \x01(\v2\x17.forebay.v1.PinSnapshotH\x00R\vpinSnapshot\x12?\n" +
 	"\rfree_snapshot\x18U \x01(\v2\x18.forebay.v1.FreeSnapshotH\x00R\ffreeSnapshot\x12<\n" +
 	"\flocate_files\x18V \x01(\v2\x17.forebay.v1.LocateFilesH\x00R\vlocateFilesB\x06\n" +
-	"\x04kind\"\x89\f\n" +
+	"\x04kind\"\xcb\f\n" +
 	"\x06Result\x12'\n" +
 	"\x05error\x18\x01 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12.\n" +
 	"\x06status\x18\x02 \x01(\v2\x16.forebay.v1.FileStatusR\x06status\x120\n" +
@@ -6828,7 +6941,10 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"cacheLease\x12)\n" +
 	"\x06shares\x18! \x03(\v2\x11.forebay.v1.ShareR\x06shares\x120\n" +
 	"\bresolved\x182 \x01(\v2\x14.forebay.v1.ResolvedR\bresolved\x12@\n" +
-	"\x0esnapshot_grant\x183 \x01(\v2\x19.forebay.v1.SnapshotGrantR\rsnapshotGrant\x129\n" +
+	"\x0esnapshot_grant\x183 \x01(\v2\x19.forebay.v1.SnapshotGrantR\rsnapshotGrant\x12!\n" +
+	"\fsynced_until\x188 \x01(\fR\vsyncedUntil\x12\x1d\n" +
+	"\n" +
+	"claim_name\x189 \x01(\bR\tclaimName\x129\n" +
 	"\tsnapshots\x184 \x03(\v2\x1b.forebay.v1.DatasetSnapshotR\tsnapshots\"\x95\x01\n" +
 	"\rListSnapshots\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
@@ -6969,7 +7085,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\f_max_percent\"9\n" +
 	"\rDirectoryTime\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x12\n" +
-	"\x04time\x18\x02 \x01(\x03R\x04time\"\xf1\x03\n" +
+	"\x04time\x18\x02 \x01(\x03R\x04time\"\x9b\x04\n" +
 	"\tGetStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\tlocations\x18\x02 \x01(\bR\tlocations\x12#\n" +
@@ -6989,7 +7105,9 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\apurpose\x18\x10 \x01(\x0e2\x13.forebay.v1.PurposeR\apurpose\x12\x1b\n" +
 	"\tif_parent\x18\x11 \x01(\x04R\bifParent\x12\x1d\n" +
 	"\n" +
-	"only_known\x18\x12 \x01(\bR\tonlyKnown\"\xb4\x01\n" +
+	"only_known\x18\x12 \x01(\bR\tonlyKnown\x12\x12\n" +
+	"\x04bulk\x18\x13 \x01(\bR\x04bulk\x12\x14\n" +
+	"\x05range\x18\x14 \x01(\x06R\x05range\"\x88\x02\n" +
 	"\n" +
 	"CacheLease\x12\x1b\n" +
 	"\tstatus_ns\x18\x01 \x01(\x03R\bstatusNs\x12\x1d\n" +
@@ -6999,7 +7117,11 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"refresh_ns\x18\x03 \x01(\x03R\trefreshNs\x12\x19\n" +
 	"\bin_pages\x18\x04 \x01(\bR\ainPages\x12\x18\n" +
 	"\aabsence\x18\x05 \x01(\bR\aabsence\x12\x16\n" +
-	"\x06except\x18\x06 \x03(\tR\x06except\"\xf5\x02\n" +
+	"\x06except\x18\x06 \x03(\tR\x06except\x12 \n" +
+	"\fonly_in_bulk\x18\a \x01(\bR\n" +
+	"onlyInBulk\x12\x17\n" +
+	"\abulk_id\x18\b \x01(\x04R\x06bulkId\x12\x17\n" +
+	"\abulk_ns\x18\t \x01(\x03R\x06bulkNs\"\xe5\x03\n" +
 	"\n" +
 	"ListStatus\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1f\n" +
@@ -7017,7 +7139,12 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"max_age_ns\x18\n" +
 	" \x01(\x03R\bmaxAgeNs\x12)\n" +
 	"\x11linked_max_age_ns\x18\v \x01(\x03R\x0elinkedMaxAgeNs\x12\x1b\n" +
-	"\tstream_id\x18\f \x01(\x04R\bstreamId\"N\n" +
+	"\tstream_id\x18\f \x01(\x04R\bstreamId\x12\x12\n" +
+	"\x04bulk\x18\r \x01(\bR\x04bulk\x12\x16\n" +
+	"\x06walker\x18\x0e \x01(\x06R\x06walker\x12!\n" +
+	"\fpartial_sync\x18\x0f \x01(\bR\vpartialSync\x12\x1f\n" +
+	"\vsync_prefix\x18\x10 \x01(\tR\n" +
+	"syncPrefix\"N\n" +
 	"\n" +
 	"NoteAccess\x12,\n" +
 	"\x05files\x18\x01 \x03(\v2\x16.forebay.v1.FileAccessR\x05files\x12\x12\n" +
@@ -7097,12 +7224,12 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vXattrsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01B\v\n" +
-	"\t_mod_time\"\\\n" +
+	"\t_mod_time\"`\n" +
 	"\vAbandonFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x1d\n" +
+	"\aversion\x18\x02 \x01(\x04R\aversion\x12!\n" +
 	"\n" +
-	"keep_empty\x18\x03 \x01(\bR\tkeepEmpty\"\x9f\x01\n" +
+	"keep_empty\x18\x03 \x01(\bB\x02\x18\x01R\tkeepEmpty\"\x9f\x01\n" +
 	"\rMakeDirectory\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x1c\n" +

@@ -1,33 +1,33 @@
 package content
 
 import (
-	"context"
 	"syscall"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
 // The creation of a file opens its first write. Until that ends, other clients see an empty file,
-// and the under store sees nothing. A close does not end it, because a shell closes a descriptor of
-// each file that it redirects to before anything is written.
+// and the under store sees nothing. The first flush ends it, or else the last close. An earlier close
+// must not, because a shell closes a descriptor of each file that it redirects to before anything is
+// written, and other programs would take the empty object for the result.
 
 // isUnwritten reports whether s is a new file that has neither content nor an object yet.
 func isUnwritten(s *dfs.FileStatus) bool {
 	return s.Version == 1 && s.Length == 0 && s.Persist != dfs.Persisted
 }
 
-// Created gives the file the write w, with which the open of h has created it as s. If that open's
-// flags had O_TRUNC or O_EXCL, the file's writes are not merged into bytes of another client.
-func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags uint32) {
+// Created gives the file the write w, with which the open of h by a thread has created it as s. If
+// that open's flags had O_TRUNC or O_EXCL, the file's writes are not merged into bytes of another
+// client.
+func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags, thread uint32) {
 	f := h.file
 	f.lock()
 	defer f.unlock()
 
 	o := f.open
 	f.supersedeUnsent()
-	o.created = s.File()
+	o.created, o.creator = s.File(), thread
 	if flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
 		o.emptied = s.File()
 	}
@@ -35,7 +35,7 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags uint32) {
 		o.exclusive = s.File()
 	}
 
-	if w == nil { // A daemon that has crashed has created the file.
+	if w == nil { // The write has claimed the name, or was that of a daemon that has crashed.
 		return
 	}
 
@@ -47,38 +47,50 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags uint32) {
 	}
 }
 
-// keepIfEmpty sends a file that this mount has created, and never written, on its way to the under
-// store. It has no more writers, and changing is held.
-func (f *File) keepIfEmpty(ctx context.Context) {
+// awaitsContent reports whether this mount has created the file, and has neither written nor
+// uploaded it. changing is held.
+func (f *File) awaitsContent() bool {
 	o, s := f.open, f.BaseStatus()
-	if f.isDirty() || o.created != s.File() || o.writeFailed {
-		return
+	return o != nil && !f.isDirty() && o.created == s.File() && isUnwritten(s) && !o.writeFailed
+}
+
+// uploadIfClosedEmpty makes the next flush upload a file that awaitsContent, unless its creator or
+// the thread that closes h can still write it.
+func (h *Handle) uploadIfClosedEmpty(thread uint32) error {
+	f := h.file
+	f.lock()
+	defer f.unlock()
+
+	if !f.awaitsContent() {
+		return nil
 	}
 
-	o.created = dfs.FileVersion{}
-	if o.draft != nil {
-		o.draft.flusher.Forget()
+	if writes := f.env.ThreadWrites; writes != nil {
+		_, name := f.env.Inodes.LastName(f.kernelNode())
+		id := uint64(f.BaseStatus().ID)
+		if writes(thread, name, id) || writes(f.open.creator, name, id) {
+			return nil
+		}
 	}
-	if err := fuseclient.For(f.env.Client).KeepEmpty(ctx, s); err != nil {
-		f.env.Log.Warn("an empty file is not queued for upload yet", "file", f.name(), "error", err)
-	}
+	return h.markUnwrittenDirty()
 }
 
 // Sync is like Flush, but also uploads a file that was created and never written.
 func (h *Handle) Sync() error {
-	if err := h.markUnwrittenDirty(); err != nil {
+	h.file.lock()
+	err := h.markUnwrittenDirty()
+	h.file.unlock()
+
+	if err != nil {
 		return err
 	}
 	return h.Flush()
 }
 
 // markUnwrittenDirty makes the next flush upload the file, if it has never been written. It records
-// no change, so that flush cannot undo another client's write.
+// no change, so that flush cannot undo another client's write. changing is held.
 func (h *Handle) markUnwrittenDirty() error {
 	f := h.file
-	f.lock()
-	defer f.unlock()
-
 	own := f.BaseStatus()
 	if f.open == nil || f.isDirty() || !isUnwritten(own) {
 		return nil
@@ -101,9 +113,31 @@ func (h *Handle) markUnwrittenDirty() error {
 	return nil
 }
 
+// NameTaken implements flush.File.
+func (t flushedFile) NameTaken() error {
+	f, o := t.f, t.f.open
+	switch f.BaseStatus().File() {
+	case o.exclusive:
+		f.env.Log.Error("another program has created a file that was opened with O_EXCL", "file", f.name())
+		f.setAside()
+		return dfs.Errorf(dfs.AlreadyExists, "create", f.name(), "another program has created it in the under store")
+	case o.emptied:
+		o.draft.changes.DiscardBaseIfCovered(o.draft.copy.Length())
+	}
+	return nil
+}
+
+// replacesRivals reports whether the changes are the first of a file that this mount has created
+// without O_EXCL. They replace what another program has put there. changing is held.
+func (f *File) replacesRivals() bool {
+	base := f.BaseStatus().File()
+	return f.open.created == base && f.open.exclusive != base
+}
+
 // removeIfUnwritten removes a file that this mount has created, and whose content it has failed to
-// upload, because an empty file looks like a result. It never changes the under store, and spares a
-// file that has been locked, which others may be waiting for. changing is held.
+// upload, because an empty file looks like a result. In the under store it removes only
+// the empty object that has claimed the name. It spares a file that has been locked, which others may
+// be waiting for. changing is held.
 func (f *File) removeIfUnwritten() {
 	o := f.open
 	if f.BaseStatus().File() != o.emptied || f.locks.used.Load() {
@@ -114,7 +148,7 @@ func (f *File) removeIfUnwritten() {
 	defer cancel()
 
 	s, err := o.base.Current(ctx)
-	if err != nil || !isUnwritten(s) {
+	if err != nil || s.File() != o.emptied {
 		return
 	}
 
@@ -131,7 +165,7 @@ func (f *File) removeIfUnwritten() {
 		}
 	}
 
-	discard := client.RemoveOptions{CacheOnly: true, Force: true, Only: o.emptied}
+	discard := client.RemoveOptions{CacheOnly: isUnwritten(s), Force: true, Only: o.emptied}
 	if err := f.env.Client.Remove(ctx, string(s.Path), discard); err != nil {
 		f.update(func() { f.withdrawn = false })
 		f.env.Log.Warn("cannot remove the empty file that a failed write has left", "file", s.Path, "error", err)

@@ -45,6 +45,8 @@ type Config struct {
 	Log          *slog.Logger
 	// CanMapDirect reports whether the kernel can map a descriptor that bypasses its pages.
 	CanMapDirect func() bool
+	// ThreadWrites is descriptors.Writes. If it is nil, each close counts as the last one.
+	ThreadWrites func(thread uint32, name string, inode uint64) bool
 }
 
 // Env is the state that all files of a mount share. Its owner sets Inodes and Handles before the
@@ -113,14 +115,8 @@ func (e *Env) every(ctx context.Context, interval time.Duration, name string, fn
 
 // Close releases the backing files and the staging directory after the connection has ended.
 func (e *Env) Close() {
-	ctx, cancel := e.quickly()
-	defer cancel()
-
 	for _, f := range e.ActiveFiles() {
 		f.lock()
-		if f.open != nil { // The kernel may have dropped its RELEASE.
-			f.keepIfEmpty(ctx)
-		}
 		f.releaseBacking()
 		f.unlock()
 	}

@@ -1,6 +1,7 @@
 package content
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -54,8 +55,9 @@ type openFile struct {
 	lastPart appendPart      // guarded by mu
 
 	// File.changing guards these fields.
-	created     dfs.FileVersion // what this mount has created the file as, until that is dealt with
-	emptied     dfs.FileVersion // the same, if it did so with O_TRUNC or O_EXCL
+	created     dfs.FileVersion // what this mount has created the file as
+	creator     uint32          // the thread that did so, or 0
+	emptied     dfs.FileVersion // the same as created, if it did so with O_TRUNC or O_EXCL
 	exclusive   dfs.FileVersion // the same, if it did so with O_EXCL
 	writeFailed bool            // some data was refused or lost
 	lastAppend  appendResult
@@ -287,8 +289,11 @@ func (f *File) release(h *Handle) {
 	defer f.unlock()
 
 	if !f.hasHandle(func(other *Handle) bool { return other != h && other.writable }) {
-		f.keepIfEmpty(context.Background())
-		if err := f.flush(); err != nil {
+		var err error
+		if f.awaitsContent() {
+			err = h.markUnwrittenDirty()
+		}
+		if err := cmp.Or(err, f.flush()); err != nil {
 			f.env.Log.Warn("cannot flush a closed file", "file", f.name(), "error", err)
 		}
 		f.handOver()

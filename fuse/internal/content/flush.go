@@ -227,7 +227,7 @@ func (t flushedFile) SetAttempt(a merge.Attempt) {
 
 func (t flushedFile) Merge(s *dfs.FileStatus, concurrent bool) error {
 	f := t.f
-	err := f.merge(s, concurrent, showIfAllowed)
+	err := f.merge(s, concurrent || f.replacesRivals(), showIfAllowed)
 	if !errors.Is(err, merge.ErrConflict) {
 		return err
 	}

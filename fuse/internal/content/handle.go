@@ -125,8 +125,11 @@ func (h *Handle) Flush() error {
 	return h.file.Flush()
 }
 
-// Close is Flush for close(2), after which more changes are unlikely.
-func (h *Handle) Close() error {
+// Close is Flush for a thread's close(2), after which more changes are unlikely.
+func (h *Handle) Close(thread uint32) error {
+	if err := h.uploadIfClosedEmpty(thread); err != nil {
+		return err
+	}
 	if err := h.Flush(); err != nil || !h.writable {
 		return err
 	}

@@ -43,6 +43,9 @@ type File interface {
 	// Merge replays the changes on s, a newer version, which becomes the base. It returns
 	// merge.ErrConflict if it has given them up. See merge.Changes.Apply for concurrent.
 	Merge(s *dfs.FileStatus, concurrent bool) error
+	// NameTaken is called if another program has created the new file's object first. It returns an
+	// error if it has given the changes up.
+	NameTaken() error
 	// SetAttempt records an upload whose outcome is not known yet, so that the record survives a
 	// crash.
 	SetAttempt(merge.Attempt)
@@ -86,9 +89,6 @@ func (fl *Flusher) takeOpened() (u *upload) {
 	u, fl.opened = fl.opened, nil
 	return u
 }
-
-// Forget gives up the write from Created, which the caller ends in another way.
-func (fl *Flusher) Forget() { fl.opened = nil }
 
 // Flush publishes the changes of file. It returns nil and no error if this mount has removed the
 // file, and Stale if another client has, or if the changes conflict with another client's. It
@@ -136,7 +136,7 @@ type flush struct {
 	// newer version was then written concurrently with this flush.
 	concurrent  bool
 	behind      bool // the cluster may have a newer version than the base
-	refused     bool // File.CheckFlushable has failed
+	refused     bool // File.CheckFlushable or File.NameTaken has failed
 	transferAll bool // see upload.transferAll
 }
 
@@ -169,8 +169,8 @@ func (f *flush) retry(ctx context.Context, opened *upload) (*Published, error) {
 			return published, err
 		case (kind == dfs.AlreadyExists || (kind == dfs.Unknown && f.replacesBase())) && round <= 2:
 			// Something else took the new file's path in the under store, or the store's reply was
-			// lost. The next round finds any newer version, which must not be overwritten unless it
-			// has the same content.
+			// lost. The next round finds any newer version, which File.Merge may not overwrite unless
+			// it has the same content, or the file is new.
 			f.responded = true
 			f.concurrent = false
 			f.file.Pending().Changes.Rewritten = true
@@ -295,6 +295,13 @@ func (f *flush) finish(ctx context.Context, u *upload) (*Published, error) {
 		return &Published{Version: u.Status().Version, Lineage: lineage}, nil
 	case aborted || kind == dfs.Stale || kind == dfs.AlreadyExists || kind == dfs.DataLost:
 		f.file.SetAttempt(earlier)
+	}
+
+	if dfs.IsKind(err, dfs.AlreadyExists) {
+		if refusal := f.file.NameTaken(); refusal != nil {
+			f.refused = true
+			return nil, refusal
+		}
 	}
 	return nil, err
 }

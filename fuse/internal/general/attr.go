@@ -117,7 +117,7 @@ func (fs *FS) truncate(caller fuse.Caller, n *inode.Node, size int64) error {
 			r.Status = f.BaseStatus()
 		}
 	} else {
-		r, err = fs.openRequest(caller, n, syscall.O_WRONLY)
+		r, err = fs.openRequest(caller, n, syscall.O_WRONLY, true)
 	}
 
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/interrupt"
 	"github.com/forebay/forebay/fuse/internal/metadata"
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -33,9 +34,13 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 	if err != nil {
 		s, err = alreadyCreated(c, &in.InHeader, path, err, isEmptyFile(in.Mode))
 	}
+	if w != nil && in.Flags&syscall.O_EXCL != 0 && w.MustClaimName() {
+		s, err = claimName(c, s, w)
+		w = nil
+	}
 	defer func() {
 		if w != nil { // The open has failed, but the file exists.
-			_ = fuseclient.For(c).KeepEmpty(context.Background(), s)
+			_ = w.Close()
 		}
 	}()
 
@@ -74,12 +79,31 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		return fs.Errno(err)
 	}
 	if created {
-		h.Created(s, w, in.Flags)
+		h.Created(s, w, in.Flags, in.Pid)
 		w = nil
 	}
 
 	fs.FillAttr(n, fs.Files.Of(n).LastStatus(), &out.Attr)
 	return fuse.OK
+}
+
+// claimName commits the new file s, still empty, with its write w. The under store lets only one of
+// several mounts do that, and the others get AlreadyExists. It returns the file's new status.
+func claimName(c *client.Client, s *dfs.FileStatus, w *client.Writer) (*dfs.FileStatus, error) {
+	err := w.Close()
+	if err == nil {
+		claimed := *s
+		claimed.Version, claimed.Fingerprint = w.Status().Version, w.Status().Fingerprint
+		claimed.Persist = dfs.Persisted
+		return &claimed, nil
+	}
+
+	// This fails if the winner's object has replaced the file already.
+	_ = c.Remove(context.Background(), string(s.Path), client.RemoveOptions{CacheOnly: true, Force: true, Only: s.File()})
+	if dfs.IsKind(err, dfs.Stale) { // A sync has found that object first.
+		return nil, dfs.Errorf(dfs.AlreadyExists, "create", string(s.Path), "another program has created it")
+	}
+	return nil, err
 }
 
 // Tmpfile implements O_TMPFILE. The file exists only in the staging directory until it is linked.
@@ -174,7 +198,7 @@ func (fs *FS) Flush(interrupted <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	defer h.UnlockOwner(in.LockOwner)
 
 	h.EndAppendOf(in.Pid)
-	return fs.Errno(interrupt.Flush(h, h.Close, in.Pid, interrupted))
+	return fs.Errno(interrupt.Flush(h, func() error { return h.Close(in.Pid) }, in.Pid, interrupted))
 }
 
 // Fsync is like Flush, but also uploads a new file that is still empty.

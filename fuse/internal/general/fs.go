@@ -3,8 +3,8 @@
 //
 // # Close-to-open consistency
 //
-// Every open checks the file's status with the client. If the path now holds another inode, the
-// reply is ESTALE, and the kernel repeats the lookup without the application noticing. The same
+// Every open checks the file's status with the client, and outside bulk work with the under store.
+// If the path now holds another inode, the reply is ESTALE, and the kernel repeats the lookup without the application noticing. The same
 // happens if the file has a version that the node cannot show; see package content.
 //
 // # Resent requests
@@ -36,8 +36,9 @@ type Config struct {
 	NoSymlinks   bool
 	NoXattrs     bool
 	ReadOnly     bool
-	LocalLocks   bool        // the kernel keeps the file locks
-	CanMapDirect func() bool // see content.Config
+	LocalLocks   bool                                                // the kernel keeps the file locks
+	CanMapDirect func() bool                                         // see content.Config
+	ThreadWrites func(thread uint32, name string, inode uint64) bool // see content.Config
 }
 
 // FS is the file system of the general profile.
@@ -59,6 +60,7 @@ func New(cfg Config) *FS {
 	files := content.NewEnv(content.Config{
 		Host: cfg.Host, Client: cfg.Client, Kernel: cfg.Kernel, Recovery: cfg.Recovery, Log: cfg.Log,
 		Staging: cfg.Staging, BackingFiles: cfg.BackingFiles, CanMapDirect: cfg.CanMapDirect,
+		ThreadWrites: cfg.ThreadWrites,
 	})
 	nodes := &nodes{files: files, ttl: cfg.TTL}
 	base := metadata.New(cfg.Config, nodes, metadata.Caching{Revalidate: true})
@@ -128,7 +130,7 @@ func (p *nodes) status(
 	}
 
 	known := p.files.Of(n).OpenStatus()
-	s, unlinked, err = p.clusterStatusOr(caller, n, known)
+	s, unlinked, err = p.clusterStatusOr(caller, n, known, false)
 	if err == nil && !unlinked && s != known {
 		s = overlay(s)
 	}
@@ -151,13 +153,13 @@ func (p *nodes) freshStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatu
 // replaced the file, clusterStatus returns the last known status for an open file, and Stale for a
 // closed one.
 func (p *nodes) clusterStatus(caller fuse.Caller, n *inode.Node) (s *dfs.FileStatus, unlinked bool, err error) {
-	return p.clusterStatusOr(caller, n, nil)
+	return p.clusterStatusOr(caller, n, nil, false)
 }
 
 // clusterStatusOr is like clusterStatus. While the masters are down it returns known, unless that
-// is nil.
+// is nil. With current, it uses StatCurrent, and known must be nil.
 func (p *nodes) clusterStatusOr(
-	caller fuse.Caller, n *inode.Node, known *dfs.FileStatus,
+	caller fuse.Caller, n *inode.Node, known *dfs.FileStatus, current bool,
 ) (s *dfs.FileStatus, unlinked bool, err error) {
 	f := p.files.Of(n)
 	inodes := p.files.Inodes
@@ -180,7 +182,12 @@ func (p *nodes) clusterStatusOr(
 		known = nil
 	}
 
-	s, err = p.base.StatNode(ctx, p.base.Callers.Client(caller), n, path, func() *dfs.FileStatus { return known })
+	c := p.base.Callers.Client(caller)
+	if current {
+		s, err = p.base.StatCurrent(ctx, c, n, path)
+	} else {
+		s, err = p.base.StatNode(ctx, c, n, path, func() *dfs.FileStatus { return known })
+	}
 	if known != nil && s == known {
 		return known, false, nil
 	}
@@ -192,7 +199,7 @@ func (p *nodes) clusterStatusOr(
 	case n.ID == inode.RootID, !notFound && (err != nil || inodes.InodeOf(n) == s.ID):
 		return s, false, err
 	case dirty != nil && inodes.SettledPath(n) != path:
-		return p.clusterStatusOr(caller, n, known)
+		return p.clusterStatusOr(caller, n, known, current)
 	}
 
 	if s := f.OpenStatus(); s != nil {

@@ -29,11 +29,9 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 	if n.InSnapshot() && content.OpensForWriting(in.Flags) {
 		return fuse.EROFS
 	}
-	if in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY {
-		fs.syncBeforeWrite(in.Caller, n)
-	}
 
-	r, err := fs.openRequest(in.Caller, n, in.Flags)
+	synced := in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY && fs.syncBeforeWrite(in.Caller, n)
+	r, err := fs.openRequest(in.Caller, n, in.Flags, !synced)
 	if err != nil {
 		return fs.refuse(in.Caller, n, err)
 	}
@@ -65,23 +63,25 @@ func (fs *FS) refuse(caller fuse.Caller, n *inode.Node, err error) fuse.Status {
 }
 
 // syncBeforeWrite compares n's file with the under store. If another program has removed or changed
-// it there, a write would otherwise fail only at close, whose error a shell ignores.
-func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) {
+// it there, a write would otherwise fail only at close, whose error a shell ignores. It reports
+// whether the store has answered.
+func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) bool {
 	path, err := fs.Inodes.Path(n)
 	f := fs.Files.Of(n)
 	if s := f.BaseStatus(); err != nil || f.HasWriters() || (s != nil && s.NeverSynced) {
-		return
+		return false
 	}
 
 	ctx, cancel := fs.Host.WithTimeout(context.Background(), content.StatTimeout)
 	defer cancel()
 	// During an outage, the flush finds any change.
-	_, _ = fs.Callers.Client(caller).Stat(ctx, string(path), client.WithSyncInterval(0))
+	_, err = fs.Callers.Client(caller).Stat(ctx, string(path), client.WithSyncInterval(0))
+	return err == nil || dfs.IsKind(err, dfs.NotFound)
 }
 
 // openRequest decides which version an open of n gets. It returns Stale if the kernel must repeat
-// its lookup or its permission check.
-func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (content.OpenRequest, error) {
+// its lookup or its permission check. With current, it sees what the under store has.
+func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32, current bool) (content.OpenRequest, error) {
 	f := fs.Files.Of(n)
 	r := content.OpenRequest{Node: n, Flags: flags, NoLookup: fs.refused.isRetry(caller.Pid, n, fs.Host.Now())}
 	at, _ := fs.Inodes.DentryOf(n.ID)
@@ -89,7 +89,7 @@ func (fs *FS) openRequest(caller fuse.Caller, n *inode.Node, flags uint32) (cont
 	r.NoPassthrough = fs.IsContended(at)
 
 	f.FlushSiblings()
-	s, unlinked, err := fs.nodes.clusterStatus(caller, n)
+	s, unlinked, err := fs.nodes.clusterStatusOr(caller, n, nil, current)
 	gone := dfs.IsKind(err, dfs.Stale) || (err == nil && unlinked && !fs.reopensRemoved(caller, r))
 	if err != nil && !gone {
 		return r, err

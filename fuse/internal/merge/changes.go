@@ -157,6 +157,15 @@ func (ch *Changes) Truncates() bool { return ch.truncatedTo >= 0 || ch.Rewritten
 // DiscardsBase reports whether the changes truncate the base version to zero length.
 func (ch *Changes) DiscardsBase() bool { return ch.truncatedTo == 0 }
 
+// DiscardBaseIfCovered makes the changes replace any other version, if they have written all length
+// bytes of the file at explicit offsets.
+func (ch *Changes) DiscardBaseIfCovered(length int64) {
+	ch.compact()
+	if length == 0 || slices.Equal(ch.spans, []span{{0, length}}) {
+		ch.truncatedTo = 0
+	}
+}
+
 // Unchanged returns the ranges of at least minBytes in which the copy is known to equal its base.
 func (ch *Changes) Unchanged(minBytes int64) (same sparse.Gaps) {
 	end := ch.BaseLength

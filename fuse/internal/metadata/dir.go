@@ -64,7 +64,8 @@ func (d *dirHandle) Code(c *recovery.Codec) {
 	}
 }
 
-// OpenDir implements fuse.RawFileSystem. Errors of the listing are reported by the first read.
+// OpenDir implements fuse.RawFileSystem. Other errors of the listing than ESTALE are reported by the
+// first read.
 func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	n := fs.Inodes.Get(in.NodeId)
 	if n == nil {
@@ -81,6 +82,19 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 
 	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
 	d.mu.Init(fs.Host)
+
+	// opendir(3) sets O_NONBLOCK, unlike a program that only wants a descriptor. Begin its listing now,
+	// because only here can the kernel still turn a directory that the store has lost into ENOENT.
+	if in.Flags&syscall.O_NONBLOCK != 0 && !n.InSnapshot() {
+		err := fs.seekDir(d, 0)
+		if err == nil {
+			d.pending, err = d.take()
+		}
+		if dfs.IsKind(err, dfs.Stale) {
+			return fs.Errno(err)
+		}
+	}
+
 	out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID)
 	if n.InSnapshot() { // The kernel's cached listings have no timeout, so they suit no other directory.
 		out.OpenFlags |= fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
@@ -204,7 +218,7 @@ func (fs *FS) seekDir(d *dirHandle, n uint64) error {
 		start := d.closestPosition(n)
 		d.consumed = start.count
 		d.path = path
-		d.next = fuseclient.For(d.client).Entries(context.Background(), path, start.name)
+		d.next = fuseclient.For(d.client).Entries(context.Background(), path, start.name, d.caller.Pid)
 	}
 
 	for d.consumed < n {

@@ -71,7 +71,8 @@ type Profile interface {
 // Caching selects how much the kernel and this package may cache.
 type Caching struct {
 	// If Revalidate is set, the file system checks before each use of a directory that no other
-	// client has replaced it. It also refetches ACLs on each use.
+	// client has replaced it. It also refetches ACLs on each use, and has the under store asked
+	// about the names and links that the kernel looks up, except in bulk work.
 	Revalidate bool
 	// ChecksEachUse, if not nil, selects the entries whose attributes the kernel must not cache.
 	ChecksEachUse func(*dfs.FileStatus) bool
@@ -189,12 +190,17 @@ func (fs *FS) Lookup(_ <-chan struct{}, header *fuse.InHeader, name string, out 
 	if fs.isReplaced(header.Caller, dir) {
 		return fuse.Status(syscall.ESTALE)
 	}
-	return fs.Resolve(header, name, out)
+	return fs.resolve(header, name, out, fs.caching.Revalidate)
 }
 
 // Resolve looks up a name in the cluster and fills out with its node and attributes. It retries if
 // this mount changed the name during the RPC.
 func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	return fs.resolve(header, name, out, false)
+}
+
+// resolve implements Resolve. With current, it uses StatCurrent.
+func (fs *FS) resolve(header *fuse.InHeader, name string, out *fuse.EntryOut, current bool) fuse.Status {
 	for {
 		path, err := fs.Inodes.ChildPath(header.NodeId, name)
 		if err != nil {
@@ -210,7 +216,12 @@ func (fs *FS) Resolve(header *fuse.InHeader, name string, out *fuse.EntryOut) fu
 			known = fs.profile.Known(old)
 		}
 
-		s, err := fs.StatNode(context.Background(), c, old, path, known.Status)
+		var s *dfs.FileStatus
+		if current {
+			s, err = fs.StatCurrent(context.Background(), c, old, path)
+		} else {
+			s, err = fs.StatNode(context.Background(), c, old, path, known.Status)
+		}
 		if err != nil {
 			return fs.Errno(err)
 		}
@@ -356,6 +367,15 @@ func (fs *FS) Readlink(_ <-chan struct{}, header *fuse.InHeader) ([]byte, fuse.S
 	n := fs.Inodes.Get(header.NodeId)
 	if n == nil {
 		return nil, fuse.ENOENT
+	}
+
+	// An open through a link, such as one to the latest checkpoint, must see where it leads now. Status
+	// reports a link that has changed as Stale, and the kernel then looks the name up again.
+	if path, err := fs.Inodes.Path(n); err == nil && fs.caching.Revalidate && !n.InSnapshot() {
+		_, err := fs.StatCurrent(context.Background(), fs.Callers.Client(header.Caller), n, path)
+		if err != nil && !dfs.IsKind(err, dfs.NotFound) {
+			return nil, fs.Errno(err)
+		}
 	}
 
 	s, _, err := fs.profile.Status(header.Caller, n)

@@ -96,6 +96,16 @@ func (fs *FS) StatNode(
 	return s, nil
 }
 
+// StatCurrent is like StatNode, but sees what the under store has, unless this is bulk work.
+func (fs *FS) StatCurrent(
+	ctx context.Context, c *client.Client, n *inode.Node, path dfs.Path,
+) (*dfs.FileStatus, error) {
+	if n != nil && n.LeadsToSnapshot() {
+		return fs.StatNode(ctx, c, n, path, nil)
+	}
+	return fuseclient.For(c).StatCurrent(ctx, path)
+}
+
 // statSnapshotsDirectory returns the status of DIR/.snapshot. That gets no cache lease, so only one
 // caller per snapshot.Lease asks a master.
 func (fs *FS) statSnapshotsDirectory(

@@ -43,9 +43,11 @@ func (c *Client) GrantRemaining(status *dfs.FileStatus) time.Duration {
 }
 
 // Entries is like client.Client.List with WithResumeAfter, for a caller that takes one entry at a
-// time. next returns nil at the end. It needs no closing.
-func (c *Client) Entries(ctx context.Context, dir dfs.Path, after string) (next func() (*dfs.FileStatus, error)) {
-	o := blockio.Options{StartAfter: after, Resumed: true}
+// time. next returns nil at the end. It needs no closing. The listings of one thread may be a walk.
+func (c *Client) Entries(
+	ctx context.Context, dir dfs.Path, after string, thread uint32,
+) (next func() (*dfs.FileStatus, error)) {
+	o := blockio.Options{StartAfter: after, Resumed: true, Walker: thread}
 	var page []*dfs.FileStatus
 	more := true
 

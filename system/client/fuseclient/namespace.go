@@ -15,11 +15,19 @@ import (
 
 // AsGateway returns a client whose identity is marked as a FUSE mount run by c's user; see
 // dfs.Identity.Gateway. The new client has the same consistency level as c. It follows no symbolic
-// links, because the kernel does, and a link must not lead out of the FUSE mount's root.
+// links, because the kernel does, and a link must not lead out of the FUSE mount's root. Its calls
+// count as bulk work, except for listings and StatCurrent.
 func (c *Client) AsGateway() *client.Client {
 	who := c.view.Identity()
 	who.Gateway = who.User
-	return parts.NoFollow(c.client).As(who).WithConsistency(client.Consistency(c.view.Consistency()))
+	gateway := parts.NoFollow(c.client).As(who).WithConsistency(client.Consistency(c.view.Consistency()))
+	parts.Of(gateway).View.Bulk = true // As has made a new View.
+	return gateway
+}
+
+// StatCurrent is Stat for the lookups and opens that must see what the under store has.
+func (c *Client) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
+	return c.view.StatCurrent(ctx, path)
 }
 
 // ClusterPin returns the pin that binds the client to its cluster.
@@ -52,8 +60,8 @@ func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts .
 }
 
 // Create creates a file that all clients can open at once, and returns its status and the write of
-// its content. The file is empty, and only in the namespace, until that write is closed or
-// KeepEmpty is called. Any other write of the file takes over.
+// its content. The file is empty, and only in the namespace, until that write is closed. Any other
+// write of the file takes over.
 func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.FileStatus, *client.Writer, error) {
 	w, err := c.client.Create(ctx, string(path), client.WithMode(mode),
 		option.Func(func(o *blockio.Options) { o.Readable = true }))
@@ -64,11 +72,4 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.F
 	empty := *w.Status()
 	empty.Version, empty.Token = 1, ""
 	return &empty, w, nil
-}
-
-// KeepEmpty ends the write of a file for which Create has returned s, in place of the Writer's
-// Close. Unless the file has been written, it then reaches the under store as after CreateEmpty.
-// If no leader responds, KeepEmpty returns the error, and repeats the request in the background.
-func (c *Client) KeepEmpty(ctx context.Context, s *dfs.FileStatus) error {
-	return c.data.KeepEmpty(ctx, s, parts.Of(c.client).WriteType)
 }

@@ -127,7 +127,10 @@ type Options struct {
 	Resumed     bool  // StartAfter is the end of an earlier page
 	PageEntries int32 // the default is ListPageEntries
 	WalkBegan   time.Time
+	Walker      uint32 // tells the threads of one client apart; see pb.ListStatus
 	Unmappable  func(dfs.Unmappable)
+	SyncPrefix  string
+	SyncedUntil func(key string) // nil unless the sync may be partial
 
 	ReadType    dfs.ReadType
 	ThisVersion bool

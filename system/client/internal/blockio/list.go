@@ -50,17 +50,21 @@ func (c *Client) ListPage(
 ) ([]*dfs.FileStatus, string, error) {
 	list := &pb.ListStatus{
 		Path: string(dir), StartAfter: token, Limit: cmp.Or(o.PageEntries, int32(ListPageEntries.On(c.Conn.Host))),
-		Locations: o.Locations, Access: o.Access,
+		Locations: o.Locations, Access: o.Access, Bulk: o.Bulk, Walker: c.Conn.Walker + uint64(o.Walker),
+		PartialSync: o.SyncedUntil != nil, SyncPrefix: o.SyncPrefix,
 	}
 	list.SyncInterval, list.SyncOverride = o.SyncFields()
 	list.FirstPage = token != "" && token == o.StartAfter && !o.Resumed
 	if !o.WalkBegan.IsZero() {
-		list.WalkNs = int64(max(c.Conn.Host.Now().Sub(o.WalkBegan), 0))
+		list.WalkNs = int64(max(c.Conn.Host.Now().Sub(o.WalkBegan), 1))
 	}
 
 	result, entries, err := c.View.List(ctx, list)
 	if err != nil {
 		return nil, "", dfs.Wrap(err, "list", string(dir))
+	}
+	if len(result.SyncedUntil) > 0 && o.SyncedUntil != nil {
+		o.SyncedUntil(string(result.SyncedUntil))
 	}
 	if result.Unmappable != nil && o.Unmappable != nil {
 		o.Unmappable(rpc.UnmappableFromProto(dir, result.Unmappable))

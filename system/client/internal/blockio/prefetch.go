@@ -99,7 +99,7 @@ func (p prefetchCluster) Children(
 	small := live == nil || len(live.Workers()) <= placement.SmallCluster
 	locate := small && !p.c.InSnapshot(dir)
 	return p.c.List(ctx, dir, Options{
-		StatOptions: session.StatOptions{Locations: locate}, StartAfter: startAfter, Resumed: true,
+		StatOptions: session.StatOptions{Locations: locate, Bulk: true}, StartAfter: startAfter, Resumed: true,
 		PageEntries: pageEntries,
 	})
 }

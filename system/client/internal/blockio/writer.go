@@ -41,6 +41,7 @@ type Writer struct {
 	unwritten int64 // those of them that are zeros or come from the previous version
 	xattrs    map[string][]byte
 	kept      []byte // the encoded properties that the file keeps, unless o has others
+	claimName bool
 
 	page                     *rpc.PageBuffer // the page being filled, or nil
 	filled                   int             // bytes in page
@@ -78,6 +79,7 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 
 	w := &Writer{c: c, o: o, status: status, ref: RefOf(status), blocks: make(map[uint32][]string)}
 	w.kept = result.Properties
+	w.claimName = result.ClaimName
 	w.created = c.core.Host.Now()
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
 	w.sink = w.newSink()
@@ -107,6 +109,9 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 // Status returns the file's status at creation. After Close it has the final ID, version and
 // fingerprint.
 func (w *Writer) Status() *dfs.FileStatus { return w.status }
+
+// MustClaimName returns pb.Result.claim_name for the creation of the file.
+func (w *Writer) MustClaimName() bool { return w.claimName }
 
 // SetBuffered implements client.Writer.SetBuffered.
 func (w *Writer) SetBuffered(modTime, baseModTime, written time.Time) {
@@ -302,12 +307,6 @@ func (w *Writer) Abort() {
 	w.end(true)
 }
 
-// KeepEmpty implements fuseclient.Client.KeepEmpty.
-func (c *Client) KeepEmpty(ctx context.Context, s *dfs.FileStatus, t dfs.WriteType) error {
-	written := dfs.FileVersion{Inode: s.ID, Version: s.Version + 1}
-	return abandonRequest{c: c, path: s.Path, file: written, keepEmpty: t != dfs.WriteMustCache}.deliver(ctx)
-}
-
 // commit waits until the data is stored, and then completes the file. If the worker that prepared a
 // write-through loses it meanwhile, commit sends the data again while it still has it.
 func (w *Writer) commit() error {
@@ -406,10 +405,9 @@ const maxAbandonRetries = 1024
 // abandonRequest abandons an incomplete version. The master rejects it if the version was
 // completed.
 type abandonRequest struct {
-	c         *Client
-	path      dfs.Path
-	file      dfs.FileVersion
-	keepEmpty bool // see pb.AbandonFile
+	c    *Client
+	path dfs.Path
+	file dfs.FileVersion
 }
 
 // deliver sends the request, and returns the result of that attempt. If no leader has responded, it
@@ -425,7 +423,7 @@ func (f abandonRequest) deliver(ctx context.Context) error {
 // send sends AbandonFile, and reports whether a leader has responded, even with an error.
 func (f abandonRequest) send(ctx context.Context) (responded bool, err error) {
 	_, err = f.c.Mutate(ctx, "abandon", string(f.path), &pb.Operation{Kind: &pb.Operation_AbandonFile{
-		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version, KeepEmpty: f.keepEmpty},
+		AbandonFile: &pb.AbandonFile{Inode: uint64(f.file.Inode), Version: f.file.Version},
 	}}, session.Batched)
 	return !dfs.IsKind(err, dfs.DeadlineExceeded) && !dfs.KindOf(err).Retryable(), err
 }

@@ -5,7 +5,8 @@
 // directory from its lookups and listings (request.go), and by pages once it has missed several
 // times (demand.go). The leader sends an invalidation over the client's callback stream before it
 // completes a conflicting mutation (invalidate.go). The cache is usable only while pings on that
-// stream keep the client's lease alive (stream.go).
+// stream keep the client's lease alive (stream.go). With the sync interval "auto", opens use
+// it only during bulk work (bulk.go).
 package metacache
 
 import (
@@ -18,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/snapshot"
 )
@@ -50,9 +52,10 @@ type Cache struct {
 	silences     int        // consecutive streams closed because the leader was silent
 	wanted       host.Event // set by the next lookup; non-nil only while pings are paused
 
-	directories map[dfs.Path][]*directory // one for each identity
-	list        []*directory              // the same directories, for random eviction
-	bytes       int64                     // their estimated memory
+	directories map[dfs.Path][]*directory     // one for each identity
+	list        []*directory                  // the same directories, for random eviction
+	bytes       int64                         // their estimated memory
+	bulk        flow.RecentMap[uint64, *Span] // how long each bulk work goes on, by ID
 	requests    []*request
 	listeners   []*func(dfs.Path, Scope) // see OnInvalidate
 }
@@ -62,6 +65,7 @@ type Cache struct {
 // callback stream.
 func New(c *session.Conn) *Cache {
 	s := &Cache{c: c, pingInterval: firstRound, directories: map[dfs.Path][]*directory{}}
+	s.bulk.Limit = maxBulkWork
 	c.Cache = s
 	return s
 }
@@ -70,16 +74,16 @@ func New(c *session.Conn) *Cache {
 func (s *Cache) OnLockCallback(f func(inodes []uint64)) { s.onLocks.Store(&f) }
 
 // Stat implements session.Cache.
-func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.FileStatus, error) {
-	cached, known := s.find(c, path)
+func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path, bulk bool) (*dfs.FileStatus, error) {
+	cached, known := s.find(c, path, bulk)
 	if !known && s.awaitPage(ctx, c, path) {
-		cached, known = s.find(c, path)
+		cached, known = s.find(c, path, bulk)
 	}
 
 	switch {
 	case !known:
 		s.c.Counters.MetadataCacheMisses.Add(1)
-		return s.ask(ctx, c, path)
+		return s.ask(ctx, c, path, bulk)
 	case !cached.HasStatus():
 		probeAbsentHit.Reached(s.c.Host)
 		return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
@@ -89,20 +93,20 @@ func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path) (*dfs.
 
 // Cached implements session.Cache.
 func (s *Cache) Cached(c *session.View, path dfs.Path) *dfs.FileStatus {
-	cached, _ := s.find(c, path)
+	cached, _ := s.find(c, path, c.Bulk)
 	return cached.StatusAt(path)
 }
 
 // find returns the cached status of path, which is zero if that does not exist, and whether the
-// cache knows either.
-func (s *Cache) find(c *session.View, path dfs.Path) (_ dfs.CompactStatus, known bool) {
+// cache knows either. For bulk, see session.View.Bulk.
+func (s *Cache) find(c *session.View, path dfs.Path, bulk bool) (_ dfs.CompactStatus, known bool) {
 	now := s.c.Host.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.noteLookupLocked(now)
 	h := s.lookUpLocked(c.ReadCaller, path, now)
-	if h.remaining <= 0 {
+	if h.remaining <= 0 || (!bulk && !h.isCurrent(now)) {
 		return dfs.CompactStatus{}, false
 	}
 

@@ -72,6 +72,7 @@ func (d *directory) confirmedUntil(age time.Duration) time.Duration {
 
 // extendListing applies the times of a lease.
 func (d *directory) extendListing(sent time.Time, lease *pb.CacheLease) {
+	d.onlyInBulk = lease.OnlyInBulk
 	refreshTime := d.endOf(sent, lease.RefreshNs)
 	if lease.RefreshNs > 0 && refreshTime > d.refreshTime {
 		if sent.Sub(d.created) >= d.refreshTime {
@@ -157,6 +158,7 @@ func (s *Cache) fetchPage(ctx context.Context, c *session.View, list *pb.ListSta
 	ctx, cancel := s.c.Host.WithTimeout(ctx, pageTimeout)
 	defer cancel()
 
+	list.Bulk = true // No program sees this listing.
 	_, _, _ = s.listWith(c, list, func(op *pb.Operation) (*pb.Result, error) {
 		return s.c.Attempt(ctx, c.ReadCaller, op, session.Unary)
 	})

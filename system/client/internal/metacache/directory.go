@@ -38,6 +38,9 @@ type directory struct {
 	// refreshTime on, it wants to hear that they are still in use.
 	refreshTime, listingEnd time.Duration
 	demand
+
+	onlyInBulk bool  // see pb.CacheLease
+	bulk       *Span // from Cache.bulk; nil unless the directory belongs to bulk work, and has not changed since
 }
 
 // part holds the entries whose names follow after, up to the next part's.
@@ -141,6 +144,7 @@ func (d *directory) remove(name string) {
 
 // invalidate forgets the status or the absence of a name.
 func (d *directory) invalidate(name string) {
+	d.bulk = nil
 	if d.parts[d.partIndex(name)].fill == complete {
 		d.put(entry{status: dfs.NameOnly(name)})
 	} else {
@@ -220,11 +224,13 @@ func (d *directory) evictPart(i int) {
 // forgetEntries forgets everything but the directory's own status.
 func (d *directory) forgetEntries() {
 	d.parts, d.bytes = make([]part, 1), partBytes
+	d.bulk = nil
 	d.demand = demand{credit: firstCredit, fetched: d.fetched}
 }
 
 // forgetAbsence forgets which names do not exist.
 func (d *directory) forgetAbsence() {
+	d.bulk = nil
 	for i := range d.parts {
 		d.parts[i].fill = min(d.parts[i].fill, listed)
 	}

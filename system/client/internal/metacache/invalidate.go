@@ -123,6 +123,7 @@ func (s *Cache) forgetAll() {
 	s.streamID = 0
 	s.lease = lease{}
 	s.wanted = nil
+	s.bulk.Clear() // Another leader has other IDs.
 	s.forgetTreeLocked(dfs.Root)
 }
 
@@ -150,6 +151,7 @@ func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
 			q.statusInvalidated = q.statusInvalidated || q.path == dir
 		}
 		for _, d := range s.directories[dir] {
+			d.bulk = nil
 			d.advanceTimes(result.DirectoryTimes)
 		}
 	}

@@ -64,13 +64,13 @@ func (s *Cache) endLocked(q *request, lease *pb.CacheLease) bool {
 }
 
 // ask asks the leader for the status of path, and caches the result.
-func (s *Cache) ask(ctx context.Context, c *session.View, path dfs.Path) (*dfs.FileStatus, error) {
+func (s *Cache) ask(ctx context.Context, c *session.View, path dfs.Path, bulk bool) (*dfs.FileStatus, error) {
 	now := s.c.Host.Now()
 	s.mu.Lock()
 	q := s.beginLocked(c.ReadCaller, path, now)
 	s.mu.Unlock()
 
-	get := &pb.GetStatus{Path: string(q.path), StreamId: q.streamID, Leased: q.leased, TrustListing: true}
+	get := &pb.GetStatus{Path: string(q.path), StreamId: q.streamID, Leased: q.leased, TrustListing: true, Bulk: bulk}
 	result, err := c.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetStatus{GetStatus: get}}, session.Batched)
 	var status *dfs.FileStatus
 	if err == nil {
@@ -116,6 +116,7 @@ func (s *Cache) completeStat(q *request, status *dfs.FileStatus, lease *pb.Cache
 			d.put(newEntry(dfs.Compact(status), d.endOf(q.sent, lease.StatusNs)))
 		}
 		d.extendListing(q.sent, lease)
+		s.joinBulkWorkLocked(d, q, lease)
 	})
 	return missed
 }

@@ -42,7 +42,7 @@ func (c *View) Free(ctx context.Context, free *pb.Free) (*pb.Result, error) {
 
 // snapshotEntry returns the entry of a dataset snapshot to which path leads, or else refusal.
 func (c *View) snapshotEntry(ctx context.Context, path string, refusal error) (*dfs.FileStatus, error) {
-	s, err := c.getStatus(ctx, dfs.Path(path), nil, !c.NoFollow)
+	s, err := c.getStatus(ctx, nil, &pb.GetStatus{Path: path, Bulk: true, Follow: !c.NoFollow})
 	if err == nil && (s.Snapshot == nil || c.Conn.Snapshots == nil) {
 		return nil, refusal
 	}

@@ -91,8 +91,8 @@ type Counters struct {
 
 // Cache is the interface through which a metadata cache takes part in operations.
 type Cache interface {
-	// Stat returns the status of path, from the cache if possible.
-	Stat(ctx context.Context, view *View, path dfs.Path) (*dfs.FileStatus, error)
+	// Stat returns the status of path, from the cache if possible. For bulk, see View.Bulk.
+	Stat(ctx context.Context, view *View, path dfs.Path, bulk bool) (*dfs.FileStatus, error)
 	// Cached returns the cached status of path, or nil.
 	Cached(view *View, path dfs.Path) *dfs.FileStatus
 	// List executes list, which it may modify, and caches the page if possible. It also returns
@@ -128,6 +128,8 @@ type Conn struct {
 	// listing workers.
 	OwnCaller *rpc.Caller
 	Counters  Counters
+	// Walker is the base of the client's values of ListStatus.walker.
+	Walker uint64
 	// Hard suspends Config.Timeout while the masters are down or overloaded, or an under store is
 	// away, as a hard NFS mount does. Operations then wait until their context ends.
 	Hard atomic.Bool
@@ -166,6 +168,7 @@ func NewConn(cfg Config, transport *Conn) (*Conn, error) {
 	cfg.setDefaults()
 	c := &Conn{
 		Host: cfg.Host, Config: cfg, OwnCaller: &rpc.Caller{Identity: rpc.IdentityToProto(cfg.Identity)},
+		Walker: cfg.Host.Rand().Uint64(),
 	}
 	c.Context, c.end = c.Host.WithCancel(parent)
 

@@ -17,6 +17,8 @@ type StatOptions struct {
 	Locations    bool
 	Access       bool
 	Purpose      pb.Purpose
+	Bulk         bool   // see pb.GetStatus
+	Range        uint64 // see pb.GetStatus
 }
 
 // SyncFields returns the sync_interval and sync_override fields of a request.
@@ -30,9 +32,17 @@ func (o *StatOptions) SyncFields() (interval int64, override bool) {
 // Stat returns the status of path. It uses the metadata cache only if o is nil.
 func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
 	if c.usesCache(path, o) {
-		return c.Conn.Cache.Stat(ctx, c, path)
+		return c.Conn.Cache.Stat(ctx, c, path, c.Bulk)
 	}
-	return c.getStatus(ctx, path, o, false)
+	return c.getStatus(ctx, o, &pb.GetStatus{Path: string(path), Bulk: c.Bulk})
+}
+
+// StatCurrent is like Stat without options, but ignores c.Bulk.
+func (c *View) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
+	if c.usesCache(path, nil) {
+		return c.Conn.Cache.Stat(ctx, c, path, false)
+	}
+	return c.getStatus(ctx, nil, &pb.GetStatus{Path: string(path)})
 }
 
 // CachedStatus returns the status of path if the metadata cache has it, and otherwise nil.
@@ -46,11 +56,11 @@ func (c *View) CachedStatus(path dfs.Path) *dfs.FileStatus {
 // Follow is like Stat, but has the master follow a symbolic link in the last component.
 func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
 	if c.usesCache(path, o) {
-		if s, err := c.Conn.Cache.Stat(ctx, c, path); err != nil || s.Type != dfs.TypeSymlink {
+		if s, err := c.Conn.Cache.Stat(ctx, c, path, c.Bulk); err != nil || s.Type != dfs.TypeSymlink {
 			return s, err
 		}
 	}
-	return c.getStatus(ctx, path, o, true)
+	return c.getStatus(ctx, o, &pb.GetStatus{Path: string(path), Bulk: c.Bulk, Follow: true})
 }
 
 func (c *View) usesCache(path dfs.Path, o *StatOptions) bool {
@@ -58,9 +68,12 @@ func (c *View) usesCache(path dfs.Path, o *StatOptions) bool {
 		!c.InSnapshot(path)
 }
 
-func (c *View) getStatus(ctx context.Context, path dfs.Path, o *StatOptions, follow bool) (*dfs.FileStatus, error) {
-	get := &pb.GetStatus{Path: string(path), TrustListing: c.Conn.Config.TrustListings, Follow: follow}
+// getStatus adds the options o, which may be nil, to get and sends it.
+func (c *View) getStatus(ctx context.Context, o *StatOptions, get *pb.GetStatus) (*dfs.FileStatus, error) {
+	path := dfs.Path(get.Path)
+	get.TrustListing = c.Conn.Config.TrustListings || c.Conn.Config.MetadataCache
 	if o != nil {
+		get.Bulk, get.Range = get.Bulk || o.Bulk, o.Range
 		get.Locations, get.Access = o.Locations, o.Access
 		get.Purpose = o.Purpose
 		get.SyncInterval, get.SyncOverride = o.SyncFields()

@@ -17,6 +17,8 @@ type View struct {
 
 	// NoFollow sets Operation.no_follow.
 	NoFollow bool
+	// Bulk sets GetStatus.bulk, except in StatCurrent.
+	Bulk bool
 
 	who         dfs.Identity
 	identityKey func() string
@@ -33,21 +35,23 @@ func (c *Conn) As(who dfs.Identity) *View {
 		encoded, _ := identity.MarshalVT() // It cannot fail.
 		return string(encoded)
 	})
-	return &View{Conn: c, who: who, identityKey: key, ReadCaller: &rpc.Caller{Identity: identity}}
+	return &View{
+		Conn: c, Bulk: c.Config.TrustListings, who: who, identityKey: key, ReadCaller: &rpc.Caller{Identity: identity},
+	}
 }
 
-// As returns a new View with linearizable reads, which treats symbolic links as c does.
+// As returns a new View with linearizable reads, which has the NoFollow and Bulk of c.
 func (c *View) As(who dfs.Identity) *View {
 	view := c.Conn.As(who)
-	view.NoFollow = c.NoFollow
+	view.NoFollow, view.Bulk = c.NoFollow, c.Bulk
 	return view
 }
 
 // WithNoFollow returns a View that is like c and shares its cached statuses, but has NoFollow set.
 func (c *View) WithNoFollow() *View {
 	return &View{
-		Conn: c.Conn, ReadCaller: c.ReadCaller, NoFollow: true, who: c.who, identityKey: c.identityKey,
-		anyMaster: c.anyMaster,
+		Conn: c.Conn, ReadCaller: c.ReadCaller, NoFollow: true, Bulk: c.Bulk, who: c.who,
+		identityKey: c.identityKey, anyMaster: c.anyMaster,
 	}
 }
 

@@ -57,21 +57,33 @@ func IsAbsent(err error) bool {
 }
 
 // Stat returns the status of the file or directory at p, following symbolic links.
-func Stat(ctx context.Context, c auth.Caller, p dfs.Path) (*dfs.FileStatus, error) {
+func Stat(ctx context.Context, c auth.Caller, p dfs.Path, opts ...client.StatOption) (*dfs.FileStatus, error) {
 	if err := c.CheckRead(p); err != nil {
 		return nil, err
 	}
-	s, err := c.Resolve(ctx, string(p))
+	s, err := c.Resolve(ctx, string(p), opts...)
 	if err != nil {
 		return nil, err
 	}
 	return s, c.CheckRead(s.Path)
 }
 
+// Reading returns the option for the lookup of a request that reads the given range of an object, or
+// all of it if that is empty. Ranges may follow a request that only wants the attributes.
+func Reading(byteRange string, onlyAttributes bool) client.StatOption {
+	switch {
+	case onlyAttributes:
+		return client.ForRange(dfs.RangesFollow)
+	case byteRange == "":
+		return client.ForRange(0)
+	}
+	return client.ForRange(dfs.RangeID(byteRange))
+}
+
 // Open opens the current version of the file at p, following symbolic links. Reads fail rather than
 // continue in another version. It returns NotFound for a file whose first write is not complete.
-func Open(ctx context.Context, c auth.Caller, p dfs.Path) (*client.File, error) {
-	s, err := Stat(ctx, c, p)
+func Open(ctx context.Context, c auth.Caller, p dfs.Path, opts ...client.StatOption) (*client.File, error) {
+	s, err := Stat(ctx, c, p, opts...)
 	if err != nil {
 		return nil, err
 	} else if !s.IsDir() && !s.Completed {

@@ -90,8 +90,8 @@ type readInput struct {
 	Range string `header:"Range" example:"bytes=0-1023" doc:"The bytes to read."`
 }
 
-func readFile(ctx context.Context, c auth.Caller, p dfs.Path, _ readInput) (*huma.StreamResponse, error) {
-	f, err := object.Open(ctx, c, p)
+func readFile(ctx context.Context, c auth.Caller, p dfs.Path, in readInput) (*huma.StreamResponse, error) {
+	f, err := object.Open(ctx, c, p, object.Reading(in.Range, false))
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
@@ -49,7 +50,7 @@ func (b *store) ListBuckets(
 // HeadBucket checks that the caller may list the bucket.
 func (b *store) HeadBucket(ctx context.Context, in *s3.HeadBucketInput) (*s3.HeadBucketOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.HeadBucketOutput, error) {
-		s, err := r.c.Stat(r.ctx, string(r.bucket))
+		s, err := r.c.Stat(r.ctx, string(r.bucket), client.AsBulkWork())
 		if err == nil && s.Unreadable {
 			err = s3err.GetAPIError(s3err.ErrAccessDenied)
 		}
@@ -161,7 +162,7 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 func (b *store) DeleteBucket(ctx context.Context, bucket string) error {
 	return serveVoid(ctx, b, bucket, func(r *request) error {
 		notEmpty := s3err.GetBucketErr(s3err.ErrBucketNotEmpty, bucket)
-		if page, err := r.list("", "", "", false, 1); err != nil {
+		if page, err := r.list("", "", "", time.Time{}, 1); err != nil {
 			return err
 		} else if len(page.objects) > 0 || page.denied {
 			return notEmpty

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"strings"
 	"sync"
@@ -43,10 +44,12 @@ type lister struct {
 	page
 	prefix, delimiter string
 	limit             int
-	from              string // the smallest key that is still wanted
-	last              string // the last key or prefix in the page
-	began             time.Time
-	resumed           bool // the page continues an earlier one, which has synced the directories above from
+	from              string    // the smallest key that is still wanted
+	last              string    // the last key or prefix in the page
+	began             time.Time // of the first page
+	// whole means that directories are synced as a whole, because the listing needs more than a page
+	// of the under store's.
+	whole bool
 }
 
 // Results of the walk other than failures.
@@ -60,12 +63,15 @@ var (
 const maxSkipped = 1000
 
 // list returns up to limit objects and common prefixes that are greater than after.
-// resumed means that after is the end of an earlier page.
-func (r *request) list(prefix, delimiter, after string, resumed bool, limit int) (page, error) {
-	l := &lister{
-		request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix,
-		began: time.Now(), resumed: resumed,
+// If after is the end of an earlier page, began is the time of the first one, and otherwise zero.
+func (r *request) list(prefix, delimiter, after string, began time.Time, limit int) (page, error) {
+	l := &lister{request: r, prefix: prefix, delimiter: delimiter, limit: limit, from: prefix, began: began}
+	if began.IsZero() {
+		l.began = time.Now()
+	} else {
+		l.whole = prefix == "" || strings.HasSuffix(prefix, "/")
 	}
+
 	if after != "" {
 		l.from = max(prefix, after+"\x00")
 		if common, ok := l.commonPrefix(after); ok {
@@ -87,7 +93,7 @@ func (r *request) list(prefix, delimiter, after string, resumed bool, limit int)
 		return page{}, err
 	}
 
-	s, err := r.c.Stat(r.ctx, string(dir))
+	s, err := r.c.Stat(r.ctx, string(dir), client.AsBulkWork()) // Its listing asks the store.
 	if object.IsAbsent(err) || (err == nil && !s.IsDir()) {
 		return page{}, nil
 	}
@@ -176,7 +182,11 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 	}
 
 	skipped, began := 0, l.from
-	err := l.entries(s.Path, from, func(e *dfs.FileStatus) error {
+	until := "" // if not empty, the last key in s that has been synced
+	err := l.entries(s.Path, from, l.syncOptions(key, &until), func(e *dfs.FileStatus) error {
+		if until != "" && e.Name > until {
+			return errEndOfPrefix
+		}
 		if l.hides(e, key) {
 			return nil
 		}
@@ -202,13 +212,44 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 		}
 		return nil
 	})
-	if err == nil || errors.Is(err, errEndOfPrefix) {
+	switch ended := err == nil || errors.Is(err, errEndOfPrefix); {
+	case ended && until != "":
+		return cmp.Or(release(until+"\x00"), l.passSyncedPage())
+	case ended:
 		err = release("\xff")
 	}
+
 	if err == nil && own && empty {
 		err = l.add(key, s)
 	}
 	return err
+}
+
+// syncOptions returns the options that sync what the listing needs of the directory with the given
+// key. If that is only a part, they set *until.
+func (l *lister) syncOptions(key string, until *string) []client.ListOption {
+	opts := []client.ListOption{client.WithinWalk(l.began)}
+	if l.whole {
+		return opts
+	}
+
+	names := ""
+	if rest, ok := strings.CutPrefix(l.prefix, key); ok {
+		names, _, _ = strings.Cut(validPrefix(rest), "\x00")
+	}
+	return append(opts, client.WithPartialSync(names, func(last string) { *until = last }))
+}
+
+// passSyncedPage is called at the end of a partial sync. It ends a page that is full, and otherwise
+// starts the walk again, with syncs of whole directories.
+func (l *lister) passSyncedPage() error {
+	if len(l.objects)+len(l.prefixes) == l.limit {
+		l.next = l.last
+		return errPageFull
+	}
+
+	l.whole = true
+	return errSeek
 }
 
 // subdirectory is like directory, but skips a directory that the caller or the servers may not
@@ -243,15 +284,12 @@ var errEndOfPrefix = errors.New("no later entry has the prefix")
 
 // entries calls visit for the entries of dir in name order, starting at the name from, but first
 // for those of earlierEntries.
-func (l *lister) entries(dir dfs.Path, from string, visit func(*dfs.FileStatus) error) error {
-	start := client.WithStartAfter(from)
-	if l.resumed {
-		start = client.WithResumeAfter(from)
-	}
-
+func (l *lister) entries(
+	dir dfs.Path, from string, opts []client.ListOption, visit func(*dfs.FileStatus) error,
+) error {
 	// The listing comes first, because it syncs the directory.
 	earlier := sync.OnceValue(func() error { return l.earlierEntries(dir, from, visit) })
-	for s, err := range l.c.List(l.ctx, string(dir), start, client.WithinWalk(l.began)) {
+	for s, err := range l.c.List(l.ctx, string(dir), append(opts, client.WithStartAfter(from))...) {
 		if object.IsAbsent(err) || (err == nil && s.Path == dir) { // The directory was removed or replaced.
 			return nil
 		}
@@ -332,7 +370,7 @@ func (p page) contents(withOwner bool) (objects []s3response.Object, prefixes []
 // ListObjects returns one page of keys.
 func (b *store) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3response.ListObjectsResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (s3response.ListObjectsResult, error) {
-		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), false, int(*in.MaxKeys))
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.Marker), time.Time{}, int(*in.MaxKeys))
 		out := s3response.ListObjectsResult{
 			Name: in.Bucket, Prefix: new(text(in.Prefix)), Delimiter: optional(text(in.Delimiter)), MaxKeys: in.MaxKeys,
 			Marker: new(text(in.Marker)), NextMarker: optional(p.next), IsTruncated: new(p.next != ""),
@@ -342,21 +380,48 @@ func (b *store) ListObjects(ctx context.Context, in *s3.ListObjectsInput) (s3res
 	})
 }
 
-// ListObjectsV2 returns one page of keys. The continuation token is the last key in base64, because
-// XML cannot represent every key.
+// tokenFormat is the first byte of a continuation token. No key begins with it.
+const tokenFormat = 0xff
+
+// continuationToken returns the token for the page after the key last, or "" if that is empty. It
+// is in base64, because XML cannot represent every key. It also has the time of the first page, so
+// that all pages can share one sync.
+func continuationToken(last string, began time.Time) string {
+	if last == "" {
+		return ""
+	}
+	token := binary.BigEndian.AppendUint64([]byte{tokenFormat}, uint64(began.UnixNano()))
+	return base64.RawURLEncoding.EncodeToString(append(token, last...))
+}
+
+// parseContinuationToken reverses continuationToken.
+func parseContinuationToken(token string) (last string, began time.Time, _ error) {
+	if token == "" {
+		return "", time.Time{}, nil
+	}
+
+	const headerBytes = 9
+	data, err := base64.RawURLEncoding.DecodeString(token)
+	if err != nil || len(data) <= headerBytes || data[0] != tokenFormat {
+		return "", time.Time{}, invalidArgument("The continuation token provided is incorrect")
+	}
+	return string(data[headerBytes:]), time.Unix(0, int64(binary.BigEndian.Uint64(data[1:]))), nil
+}
+
+// ListObjectsV2 returns one page of keys.
 func (b *store) ListObjectsV2(ctx context.Context, in *s3.ListObjectsV2Input) (s3response.ListObjectsV2Result, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.ListObjectsV2Result, err error) {
-		last, err := base64.RawURLEncoding.DecodeString(text(in.ContinuationToken))
+		last, began, err := parseContinuationToken(text(in.ContinuationToken))
 		if err != nil {
-			return out, invalidArgument("The continuation token provided is incorrect")
+			return out, err
 		}
 
-		after := max(string(last), text(in.StartAfter))
-		p, err := r.list(text(in.Prefix), text(in.Delimiter), after, len(last) > 0, int(*in.MaxKeys))
+		first := cmp.Or(began, time.Now())
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), max(last, text(in.StartAfter)), began, int(*in.MaxKeys))
 		out = s3response.ListObjectsV2Result{
 			Name: in.Bucket, Prefix: new(text(in.Prefix)), Delimiter: optional(text(in.Delimiter)), MaxKeys: in.MaxKeys,
 			StartAfter: optional(text(in.StartAfter)), ContinuationToken: parameter(ctx, "continuation-token"),
-			NextContinuationToken: optional(base64.RawURLEncoding.EncodeToString([]byte(p.next))),
+			NextContinuationToken: optional(continuationToken(p.next, first)),
 			IsTruncated:           new(p.next != ""), KeyCount: new(int32(len(p.objects) + len(p.prefixes))),
 		}
 
@@ -374,7 +439,7 @@ func (b *store) ListObjectVersions(
 			return s3response.ListVersionsResult{}, err
 		}
 
-		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), false, int(*in.MaxKeys))
+		p, err := r.list(text(in.Prefix), text(in.Delimiter), text(in.KeyMarker), time.Time{}, int(*in.MaxKeys))
 		objects, prefixes := p.contents(true)
 		out := s3response.ListVersionsResult{
 			Name: in.Bucket, Prefix: new(text(in.Prefix)), Delimiter: optional(text(in.Delimiter)), MaxKeys: in.MaxKeys,

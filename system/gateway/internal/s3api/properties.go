@@ -99,7 +99,7 @@ func (r *request) requestedStorage(ctx context.Context, p dfs.Path) (dfs.Storage
 	}
 
 	for dir := p.Parent(); ; dir = dir.Parent() {
-		found, err := r.c.Stat(r.ctx, string(dir))
+		found, err := r.c.Stat(r.ctx, string(dir), client.AsBulkWork())
 		switch {
 		case object.IsAbsent(err) && !dir.IsRoot():
 		case err != nil:

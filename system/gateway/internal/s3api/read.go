@@ -13,6 +13,7 @@ import (
 	"github.com/versity/versitygw/s3err"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/internal/object"
 )
@@ -26,7 +27,7 @@ func checkVersion(version string) error {
 }
 
 // find returns the readable file or directory that is the object with the given key.
-func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, error) {
+func (r *request) find(bucket dfs.Path, key, version string, opts ...client.StatOption) (*dfs.FileStatus, error) {
 	if err := checkVersion(version); err != nil {
 		return nil, err
 	}
@@ -36,7 +37,7 @@ func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, e
 		return nil, r.missing(bucket)
 	}
 
-	s, err := object.Stat(r.ctx, r.c, p)
+	s, err := object.Stat(r.ctx, r.c, p, opts...)
 	switch {
 	case object.IsAbsent(err):
 		return nil, r.missingAt(bucket, p)
@@ -50,7 +51,8 @@ func (r *request) find(bucket dfs.Path, key, version string) (*dfs.FileStatus, e
 		return s, nil
 	}
 
-	for _, err := range r.c.List(r.ctx, string(s.Path)) { // Without metadataXattr, it is a key only if it is empty.
+	// Without metadataXattr, it is a key only if it is empty.
+	for _, err := range r.c.List(r.ctx, string(s.Path), client.WithPartialSync("", func(string) {})) {
 		if err != nil {
 			return nil, err
 		}
@@ -92,9 +94,14 @@ type selection struct {
 }
 
 // selectRange finds an object, checks the request's conditions, and resolves its range or part
-// number.
-func (r *request) selectRange(ctx context.Context, in *s3.GetObjectInput) (sel selection, err error) {
-	sel.FileStatus, err = r.find(r.bucket, text(in.Key), text(in.VersionId))
+// number. head means that the request wants no data.
+func (r *request) selectRange(ctx context.Context, in *s3.GetObjectInput, head bool) (sel selection, err error) {
+	reading := object.Reading(text(in.Range), head)
+	if in.PartNumber != nil {
+		reading = object.Reading(fmt.Sprint("part ", *in.PartNumber), head)
+	}
+
+	sel.FileStatus, err = r.find(r.bucket, text(in.Key), text(in.VersionId), reading)
 	if err != nil {
 		return sel, err
 	}
@@ -187,7 +194,7 @@ func (b *store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 		sel, err := untilCurrent(func() (selection, error) {
 			sel, err := r.selectRange(ctx, &s3.GetObjectInput{
 				Key: in.Key, VersionId: in.VersionId, Range: in.Range, PartNumber: in.PartNumber,
-			})
+			}, true)
 			if err == nil {
 				sel.properties, err = r.properties(sel.FileStatus)
 			}
@@ -249,7 +256,7 @@ func (r *request) open(sel *selection) (io.ReadCloser, error) {
 func (b *store) GetObject(ctx context.Context, in *s3.GetObjectInput) (*s3.GetObjectOutput, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (*s3.GetObjectOutput, error) {
 		return untilCurrent(func() (*s3.GetObjectOutput, error) {
-			sel, err := r.selectRange(ctx, in)
+			sel, err := r.selectRange(ctx, in, false)
 			if err != nil {
 				return nil, err
 			}

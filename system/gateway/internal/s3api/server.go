@@ -66,8 +66,10 @@ func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &store{
 		Config: cfg, ctx: ctx, uploads: admin.For(own).Records(proto.RecordKind_RECORD_KIND_UPLOAD),
-		statTopLevel: func(name string) (*dfs.FileStatus, error) { return own.Stat(ctx, "/"+name) },
-		inSnapshot:   func(p dfs.Path) bool { return inSnapshot(ctx, own, p) },
+		statTopLevel: func(name string) (*dfs.FileStatus, error) {
+			return own.Stat(ctx, "/"+name, client.AsBulkWork())
+		},
+		inSnapshot: func(p dfs.Path) bool { return inSnapshot(ctx, own, p) },
 	}
 
 	options := []s3api.Option{

@@ -25,11 +25,11 @@ import (
 // invalid.
 func (r *request) stat() (*dfs.FileStatus, error) { return r.statOf(r.path) }
 
-func (r *request) statOf(p dfs.Path) (*dfs.FileStatus, error) {
+func (r *request) statOf(p dfs.Path, opts ...client.StatOption) (*dfs.FileStatus, error) {
 	if r.invalid != nil {
 		return nil, r.invalid
 	}
-	s, err := object.Stat(r.ctx, r.c, p)
+	s, err := object.Stat(r.ctx, r.c, p, opts...)
 	if object.IsAbsent(err) {
 		err = dfs.Errorf(dfs.NotFound, "stat", string(p), "File does not exist: %s", p) // Clients match this text.
 	}
@@ -37,8 +37,8 @@ func (r *request) statOf(p dfs.Path) (*dfs.FileStatus, error) {
 }
 
 // file returns the status of the complete, readable file at p.
-func (r *request) file(p dfs.Path) (*dfs.FileStatus, error) {
-	s, err := r.statOf(p)
+func (r *request) file(p dfs.Path, opts ...client.StatOption) (*dfs.FileStatus, error) {
+	s, err := r.statOf(p, opts...)
 	switch {
 	case err != nil:
 		return nil, err
@@ -59,7 +59,12 @@ func (r *request) span() (offset, length int64) {
 
 func (r *request) open() (fields, error) {
 	offset, length := r.span()
-	s, err := r.file(r.path)
+	byteRange := ""
+	if offset > 0 || length < math.MaxInt64 {
+		byteRange = fmt.Sprint(offset, length)
+	}
+
+	s, err := r.file(r.path, object.Reading(byteRange, false))
 	if err == nil && offset > s.Length {
 		err = fmt.Errorf("open %q: the offset %d is beyond its %d bytes", r.path, offset, s.Length)
 	}

@@ -48,6 +48,17 @@ const (
 	Ancestor
 )
 
+// Recall ends all leases on the entries of a directory. Reads in it wait until the clients know.
+func (t *Table) Recall(dir dfs.InodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	if d := t.directories[dir]; d != nil && !t.ended {
+		s := sender{t: t}
+		s.recall(d, coversEntries)
+	}
+}
+
 // Invalidate starts the invalidations for the changes of one operation. Call it while applying the
 // changes, before they can be read.
 //

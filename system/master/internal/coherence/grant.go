@@ -59,7 +59,7 @@ func (g Grantor) Status(p dfs.Path, n *inodestore.Inode) *proto.CacheLease {
 	}
 
 	granted, inPages := g.Table.GrantEntry(request, p.Name(), n != nil)
-	lease := &proto.CacheLease{InPages: inPages && !listing.Expiring()}
+	lease := &proto.CacheLease{InPages: inPages && !listing.Expiring(), OnlyInBulk: g.syncsAutomatically(p)}
 	if granted {
 		lease.StatusNs = int64(fresh)
 		lease.ListingNs, lease.RefreshNs = int64(listing.Left), int64(listing.UntilRefresh)
@@ -102,8 +102,14 @@ func (g Grantor) Page(p dfs.Path, after, last string) *proto.CacheLease {
 	return &proto.CacheLease{
 		StatusNs:  g.directoryStatus(p, dir, g.statusValidity(p, dir).Left).GetStatusNs(),
 		ListingNs: int64(listing.Left), RefreshNs: int64(listing.UntilRefresh),
-		Absence: page.Absence, Except: page.Except,
+		Absence: page.Absence, Except: page.Except, OnlyInBulk: g.syncsAutomatically(p),
 	}
+}
+
+// syncsAutomatically reports whether the mount of p has the sync interval dfs.SyncAuto.
+func (g Grantor) syncsAutomatically(p dfs.Path) bool {
+	mount, _ := g.State.Mounts().Resolve(p)
+	return mount != nil && mount.SyncInterval == dfs.SyncAuto
 }
 
 // listable returns the directory at p, if its entries may be leased to the caller. That needs the

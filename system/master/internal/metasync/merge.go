@@ -363,6 +363,7 @@ func (j *join) flush(finished *namespace.Listing) error {
 
 	if len(j.batch) > 0 {
 		j.s.markChanged(j.sync.Dir)
+		j.noteChanges()
 	}
 
 	recheck, err := j.sync.Apply(j.ctx, j.batch, finished)

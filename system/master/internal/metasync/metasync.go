@@ -50,6 +50,10 @@ var batchEntries = host.NewLimit("metasync.batchEntries", 250, 1)
 //     level of the tree.
 type Syncer struct {
 	*Times
+	// OnChange, if not nil, is called before a sync logs that another program has changed a
+	// directory. onlyAdded means that the known entries are as they were. Set it before any sync.
+	OnChange func(dir dfs.Path, onlyAdded bool)
+
 	h             host.Host
 	m             *namespace.StateMachine
 	e             *namespace.Evaluator
@@ -58,7 +62,7 @@ type Syncer struct {
 	largeListings *overload.Bulkhead[dfs.MountID]
 
 	mu       sync.Mutex
-	inFlight *flow.Singleflight[syncKey, struct{}]
+	inFlight *flow.Singleflight[syncKey, string]
 	slots    map[dfs.MountID]*host.Semaphore // per mount, so that a hung under store does not delay others
 }
 
@@ -67,7 +71,7 @@ type Syncer struct {
 func New(h host.Host, m *namespace.StateMachine, e *namespace.Evaluator,
 	open func(context.Context, *mounttable.Mount) (ufs.Store, error), onRemoved namespace.Removed) *Syncer {
 	return &Syncer{h: h, m: m, e: e, open: open, onRemoved: onRemoved, slots: map[dfs.MountID]*host.Semaphore{},
-		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[syncKey, struct{}](h),
+		Times: newTimes(h, m.Mounts), inFlight: flow.NewSingleflight[syncKey, string](h),
 		largeListings: overload.NewBulkhead[dfs.MountID](h, maxLargeListings)}
 }
 
@@ -111,12 +115,12 @@ func (s *Syncer) PathLocked(ctx context.Context, lock *namespace.PathLock, p dfs
 // does not notice if keys appear below the name of an object, and does not load the ancestors of a
 // missing path.
 func (s *Syncer) Confirm(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, syncKey{Target{p, Entry}, true}, false, s.confirm)
+	return s.syncShared(ctx, syncKey{Target: Target{p, Entry}, confirmOnly: true}, false, s.confirm)
 }
 
 // ConfirmNow is like Confirm, with the guarantee of SyncNow.
 func (s *Syncer) ConfirmNow(ctx context.Context, p dfs.Path) error {
-	return s.syncShared(ctx, syncKey{Target{p, Entry}, true}, true, s.confirm)
+	return s.syncShared(ctx, syncKey{Target: Target{p, Entry}, confirmOnly: true}, true, s.confirm)
 }
 
 // confirm implements Confirm. It takes no path lock unless the entry has changed.
@@ -299,6 +303,10 @@ func (s *Syncer) syncLocked(
 	}
 	if (missing > 1 && entry.Owner != "") || (!gone && parent.Persist != dfs.Persisted && (n == nil || n.IsDir())) {
 		return true, errParentUnknown
+	}
+
+	if contradicts(n, parent, entry, gone) {
+		s.NoteChange(p.Parent(), n == nil)
 	}
 
 	entry.Name = p.Name()

@@ -98,7 +98,10 @@ func (t *Times) listingOf(p dfs.Path) listingTime {
 func (t *Times) recall(p dfs.Path, l listingTime) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if target := (Target{p, Children}); t.listings.Get(target).began.IsZero() && !l.began.Before(t.reset) {
+
+	target := Target{p, Children}
+	if own := t.listings.Get(target); own.began.IsZero() && !l.began.Before(t.reset) {
+		l.outdated = own.outdated
 		t.listings.Put(target, l)
 	}
 }

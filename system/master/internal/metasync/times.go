@@ -32,6 +32,8 @@ type Query struct {
 	Path     dfs.Path
 	Children bool          // the read is a listing of Path
 	Interval time.Duration // may be dfs.SyncAuto or dfs.SyncNever
+	// Since, if not zero, excludes the syncs that began earlier, even within the interval.
+	Since time.Time
 	// Snapshots means that Path is a repository of dataset snapshots, or a name in one. No listing
 	// covers those.
 	Snapshots bool
@@ -43,6 +45,14 @@ func (q Query) Target() Target {
 		return Target{q.Path, Children}
 	}
 	return Target{q.Path, Entry}
+}
+
+// directory returns the directory whose entries q is about.
+func (q Query) directory() dfs.Path {
+	if q.Children {
+		return q.Path
+	}
+	return q.Path.Parent()
 }
 
 // Validity is how much longer metadata may be used without a sync.
@@ -90,6 +100,9 @@ type listingTime struct {
 	began          time.Time
 	took           time.Duration
 	unchangedSince time.Time // no sync has found a difference since then
+	// outdated is when a sync of only a part of the directory last found a difference. No earlier
+	// sync vouches for its entries.
+	outdated time.Time
 }
 
 // newTimes returns Times in which everything is due.
@@ -117,6 +130,9 @@ func (t *Times) Validity(q Query) Validity {
 		now: t.h.Now(), moved: t.movedLocked(q.Path),
 		interval: mount.IntervalFor(q.Interval), grows: q.Interval == dfs.SyncAuto,
 	}
+
+	best.excludeBefore(q.Since)
+	best.excludeBefore(t.listings.Get(Target{q.directory(), Children}).outdated)
 
 	if q.Snapshots {
 		at := t.entries.Get(q.Path)
@@ -186,6 +202,13 @@ type bestValidity struct {
 	now, moved time.Time
 	interval   time.Duration
 	grows      bool
+}
+
+// excludeBefore makes add ignore the syncs that began before t.
+func (b *bestValidity) excludeBefore(t time.Time) {
+	if t.After(b.moved) {
+		b.moved = t
+	}
 }
 
 // add takes one more sync into account.
@@ -261,6 +284,18 @@ func (t *Times) markChanged(dir dfs.Path) {
 			return
 		}
 	}
+}
+
+// markOutdated makes all entries of dir due.
+func (t *Times) markOutdated(dir dfs.Path) {
+	now := t.h.Now()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	target := Target{dir, Children}
+	l := t.listings.Get(target)
+	l.outdated = now
+	t.listings.Put(target, l)
 }
 
 // MarkMoved records that a directory is about to be moved to p, so that no earlier sync at or above

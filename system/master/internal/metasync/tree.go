@@ -47,6 +47,7 @@ type treeSync struct {
 	until       time.Time          // if not zero, when to pause
 	onlyUnknown bool               // see ListOptions
 	maxEntries  int                // if not zero, pause after more entries than this
+	part        *Part              // nil unless the listing is for SyncPart
 
 	cursor   string // the last key that was merged
 	entries  int    // the number of entries listed so far
@@ -58,7 +59,7 @@ type treeSync struct {
 // path lock.
 func (t *treeSync) run(ctx context.Context, lock bool) error {
 	began := t.s.h.Now()
-	whole := t.cursor == "" && t.inventory == nil && !t.onlyUnknown
+	whole := t.cursor == "" && t.inventory == nil && !t.onlyUnknown && t.part.prefix() == ""
 	for outdated := 0; ; {
 		before := t.cursor
 		err := t.attempt(ctx, lock || outdated >= lockAfter)
@@ -173,6 +174,7 @@ func (a *attempt) list() error {
 
 	err := ufs.TreeListing{
 		Host: a.s.h, Store: a.store, Dir: a.rel, Shallow: a.shallow, Visit: a.visit,
+		Prefix: a.part.prefix(), Splits: a.splits(),
 		Skip: func(key string, err error) {
 			// A directory that has vanished since its parent was listed counts as empty. Skipping
 			// it would keep files that were removed long ago, in a tree that is marked as synced.
@@ -239,6 +241,7 @@ func (a *attempt) cut(end, background bool) error {
 	m := &merge{attempt: a, lock: a.lock}
 	m.done.Skipped, a.skipped = a.skipped, nil
 	last, chunk := a.chunker.last, a.chunker.cut(end)
+	a.part.restrict(chunk)
 	run := func() error {
 		if err := m.run(chunk); err != nil {
 			return err

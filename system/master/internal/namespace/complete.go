@@ -373,37 +373,13 @@ func (e *Evaluator) Abandon(ctx context.Context, r Request, op *proto.AbandonFil
 	var err error
 	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
 		n, open, err := e.writing(&r, r.Session, dfs.InodeID(op.Inode), op.Version, "abandon", "")
-		if op.KeepEmpty {
-			return t.keepEmpty(&r, dfs.InodeID(op.Inode), open, err == nil)
-		} else if err != nil {
+		if err != nil {
 			return err
 		}
 		t.abandon(n, open)
 		return nil
 	})
 	return out, err
-}
-
-// keepEmpty queues a file that has never been written, and ends the caller's write if it is open.
-func (t *txn) keepEmpty(r *Request, id dfs.InodeID, open openWrite, isOpen bool) error {
-	n, err := inodeByID(t.e.view, t.e.view.Record, id)
-	if err != nil || n == nil || !isUnwritten(n) {
-		return err
-	}
-	if !isOpen && r.Identity.User != n.Owner && !r.opened(n) {
-		if err := checkAccess(r, n, permWrite, "persist", ""); err != nil {
-			return err
-		}
-	}
-
-	queued := *n
-	queued.Persist = dfs.ToBePersisted
-	t.putInode(&queued)
-	t.reindex(n, &queued)
-	if isOpen {
-		t.abandon(&queued, open)
-	}
-	return nil
 }
 
 // abandon ends the open write of n.

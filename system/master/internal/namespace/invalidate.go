@@ -191,3 +191,10 @@ func (m *StateMachine) CachingSessions() (ids []dfs.SessionID, err error) {
 	})
 	return ids, err
 }
+
+// RecallEntries makes clients forget what they have cached about the entries of a directory.
+func (m *StateMachine) RecallEntries(dir dfs.InodeID) {
+	if t := m.leases.Load(); t != nil {
+		t.Recall(dir)
+	}
+}

@@ -26,6 +26,10 @@ const (
 
 // completeFile publishes the version that the caller was writing.
 func completeFile(ctx context.Context, c *call, r namespace.Request, op *proto.CompleteFile) (*proto.Result, error) {
+	if p, err := dfs.ParsePath(op.Path); err == nil && !c.Stores.OutsideMounts(p) {
+		defer c.Stores.NoteWrite(p)
+	}
+
 	if op.Prepared == nil {
 		return c.reply(ctx, op.Path)(c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op)))
 	}
@@ -262,6 +266,7 @@ func commitVersion(
 			return entry, err
 		}
 
+		c.Stores.Syncer.NoteChange(at.Path().Parent(), false)
 		there, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
 		if understore.IsAbsent(err) {
 			condition = ufs.Condition{Absent: true}

@@ -25,7 +25,7 @@ func createFile(
 		}
 	}
 
-	if r.Lock == nil && needsNoStore(c, p, op) {
+	if r.Lock == nil && needsNoStore(c, &r, p, op) {
 		return evaluateCreate(ctx, c, r, p, op)
 	}
 	if err := c.mayBlock(); err != nil {
@@ -35,12 +35,12 @@ func createFile(
 }
 
 // needsNoStore reports whether a create can be evaluated without asking the under store.
-func needsNoStore(c *call, p dfs.Path, op *proto.CreateFile) bool {
+func needsNoStore(c *call, r *namespace.Request, p dfs.Path, op *proto.CreateFile) bool {
 	// The general test would find the same, but its search for a missing name is slow.
-	if op.Symlink == "" && c.Evaluator.IsNewName(p) && c.Stores.JustListed(p.Parent()) {
+	if op.Symlink == "" && c.Evaluator.IsNewName(p) && c.Stores.NeedsNoLookup(r, p) {
 		return true
 	}
-	return c.Stores.Known(p) && planCreate(c, p, op) == (createPlan{})
+	return (c.Stores.Known(p) || c.Stores.NeedsNoLookup(r, p)) && planCreate(c, r, p, op) == (createPlan{})
 }
 
 // evaluateCreate evaluates a create that needs nothing more from the under store.
@@ -54,8 +54,10 @@ func evaluateCreate(
 
 	build := c.statusReply(out, op.Path)
 	signer := r.Signer()
+	claim := op.Readable && mustClaimName(c, p, op)
 	return c.await(ctx, out.Proposal, func(t *namespace.Proposal) *proto.Result {
 		res := build(t)
+		res.ClaimName = claim
 		// A replayed result gets no token, because its write may have ended long ago.
 		if !t.Replayed && out.Inode != nil && out.Inode.Writing {
 			res.Status.Token = writeToken(signer, res.Status)
@@ -65,6 +67,15 @@ func evaluateCreate(
 		}
 		return res
 	})
+}
+
+// mustClaimName returns proto.Result.claim_name for the creation of p.
+func mustClaimName(c *call, p dfs.Path, op *proto.CreateFile) bool {
+	mount, _ := c.State.Mounts().Resolve(p)
+	if mount == nil || mount.Interval() < 0 || !writesThrough(op) {
+		return false
+	}
+	return mount.Interval() == 0 || c.Stores.CreatesInBulk(p).ID == 0
 }
 
 // writesThrough reports whether the content of op reaches the under store when the file is
@@ -84,7 +95,7 @@ type createPlan struct {
 
 // planCreate decides from the applied state which under-store steps the create needs. If op is a
 // symbolic link that the under store cannot hold, planCreate changes its write type to MUST_CACHE.
-func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
+func planCreate(c *call, r *namespace.Request, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	cacheOnly := dfs.WriteType(op.WriteType) == dfs.WriteMustCache
 	if cacheOnly && !op.Overwrite {
 		return plan
@@ -113,7 +124,7 @@ func planCreate(c *call, p dfs.Path, op *proto.CreateFile) (plan createPlan) {
 	looksFirst := syncs && (mount.POSIX || !through || !op.Atomic || !op.Overwrite)
 	conditional := through && op.IfInode != 0 && !mount.POSIX
 	plan.refresh = n != nil && looksFirst && !conditional && op.Overwrite && n.Persist == dfs.Persisted
-	plan.discover = n == nil && (looksFirst || (syncs && missing > 1)) && !c.Stores.JustListed(p.Parent())
+	plan.discover = n == nil && (looksFirst || (syncs && missing > 1)) && !c.Stores.NeedsNoLookup(r, p)
 	if cacheOnly {
 		return plan
 	}
@@ -135,9 +146,9 @@ func createThrough(
 
 	c.Stores.RefreshAncestors(ctx, &r, p)
 	var err error
-	switch plan := planCreate(c, p, op); {
+	switch plan := planCreate(c, &r, p, op); {
 	case plan.discover:
-		_, err = c.Stores.DiscoverNew(ctx, p)
+		_, err = c.Stores.DiscoverNew(ctx, &r, p)
 	case plan.refresh:
 		c.Stores.SyncIfReachable(ctx, p, p)
 	default:
@@ -148,7 +159,7 @@ func createThrough(
 		return nil, err
 	}
 
-	plan := planCreate(c, p, op) // The sync may have loaded the path or its ancestors.
+	plan := planCreate(c, &r, p, op) // The sync may have loaded the path or its ancestors.
 	if plan.parents && op.Recursive {
 		if err := makeMissingParents(ctx, c, r, p, op.ImplicitParents); err != nil {
 			return nil, err

@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/bulk"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -45,12 +46,18 @@ type Follower struct {
 // maxQueryBytes limits the paths in one ReadIndex call. Further reads go to the leader.
 const maxQueryBytes = 1 << 20
 
+// followerQuery asks whether a path is fresh. For current, see freshness.needsCurrent.
+type followerQuery struct {
+	metasync.Query
+	current bool
+}
+
 // freshnessRound holds the queries of one ReadIndex call.
 type freshnessRound struct {
-	queries []metasync.Query
+	queries []followerQuery
 	bytes   int
 	// Only the call writes fresh, before it returns. It stays nil if the call fails.
-	fresh map[metasync.Query]bool
+	fresh map[followerQuery]bool
 }
 
 // NewFollower returns a Follower that works until ctx ends. The caller must close it.
@@ -111,7 +118,7 @@ func (f *Follower) Execute(
 // ask adds the queries of ops to the next ReadIndex call. That call has finished when the caller's
 // next Join returns, because calls run one after another.
 func (f *Follower) ask(ops []*proto.Operation) *freshnessRound {
-	var queries []metasync.Query
+	var queries []followerQuery
 	for _, op := range ops {
 		if q, ok := f.queryOf(op); ok {
 			queries = append(queries, q)
@@ -138,7 +145,7 @@ func (f *Follower) ask(ops []*proto.Operation) *freshnessRound {
 const queryOverheadBytes = 24
 
 // queryOf returns the query whose answer decides whether a follower can serve op.
-func (f *Follower) queryOf(op *proto.Operation) (_ metasync.Query, needed bool) {
+func (f *Follower) queryOf(op *proto.Operation) (_ followerQuery, needed bool) {
 	var path string
 	var how freshness
 	if get := op.GetGetStatus(); get != nil {
@@ -151,15 +158,15 @@ func (f *Follower) queryOf(op *proto.Operation) (_ metasync.Query, needed bool) 
 
 	p, err := dfs.ParsePath(path)
 	if err != nil || f.state.DatasetSnapshots().IsVirtual(p) {
-		return metasync.Query{}, false
+		return followerQuery{}, false
 	}
 
 	mount, _ := f.state.Mounts().Resolve(p)
 	if mount == nil {
-		return metasync.Query{}, false
+		return followerQuery{}, false
 	}
 
-	q := how.query(p, mount)
+	q := followerQuery{how.query(p, mount), how.needsCurrent(mount)}
 	return q, mount.IntervalFor(how.requested(mount)) > 0
 }
 
@@ -207,8 +214,9 @@ func (f *Follower) fetchReadIndex() (uint64, error) {
 
 	request := &proto.ReadIndexRequest{}
 	for _, q := range round.queries {
-		request.Queries = append(request.Queries,
-			&proto.FreshnessQuery{Path: string(q.Path), Children: q.Children, SyncInterval: int64(q.Interval)})
+		request.Queries = append(request.Queries, &proto.FreshnessQuery{
+			Path: string(q.Path), Children: q.Children, SyncInterval: int64(q.Interval), Current: q.current,
+		})
 	}
 
 	res, err := proto.NewFollowersClient(conn).ReadIndex(ctx, request)
@@ -216,7 +224,7 @@ func (f *Follower) fetchReadIndex() (uint64, error) {
 		return 0, dfs.Wrap(rpc.FromStatus(err), op, address)
 	}
 
-	round.fresh = make(map[metasync.Query]bool, len(res.Fresh))
+	round.fresh = make(map[followerQuery]bool, len(res.Fresh))
 	for i, fresh := range res.Fresh[:min(len(res.Fresh), len(round.queries))] {
 		round.fresh[round.queries[i]] = fresh
 	}
@@ -234,6 +242,10 @@ func (x *Executor) AnswerQueries(queries []*proto.FreshnessQuery) []bool {
 		}
 
 		q := metasync.Query{Path: p, Children: query.Children, Interval: time.Duration(query.SyncInterval)}
+		if query.Current {
+			q = x.currentForFollower(q)
+		}
+
 		validity := x.Stores.Syncer.Validity(q)
 		fresh[i] = !validity.Due()
 		if fresh[i] && validity.Expiring() {
@@ -244,4 +256,17 @@ func (x *Executor) AnswerQueries(queries []*proto.FreshnessQuery) []bool {
 		}
 	}
 	return fresh
+}
+
+// currentForFollower is view.currentQuery for a follower's read. A follower cannot wait for a sync,
+// so it serves only bulk work, and the status of a directory, which is neither opened nor listed.
+func (x *Executor) currentForFollower(q metasync.Query) metasync.Query {
+	_ = x.State.View(func(r inodestore.Reader) error { // The function cannot fail.
+		n, _, _, _ := x.State.PeekLocked(q.Path)
+		if q.Children || n == nil || !n.IsDir() {
+			q = x.newView(r, nil).currentQuery(q, n, bulk.Reads, freshness{children: q.Children})
+		}
+		return nil
+	})
+	return q
 }

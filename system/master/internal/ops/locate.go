@@ -27,7 +27,7 @@ func locateBlocks(v *view, op *proto.LocateBlocks) (*proto.Result, error) {
 		}
 
 		n, err := v.state.Status(v.reader, v.req, p)
-		v.checkFreshness(p, n, err, freshness{})
+		v.checkFreshness(p, n, err, freshness{bulk: true})
 		if err != nil {
 			return nil, err
 		}

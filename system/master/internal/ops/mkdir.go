@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/master/internal/bulk"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
@@ -70,7 +71,7 @@ func makeDirectoryThrough(
 		// A mutation that a new leader resumes already has its lock, and its first attempt did
 		// these steps.
 		c.Stores.RefreshAncestors(ctx, &r, p)
-		checked, err = c.Stores.DiscoverNew(ctx, p)
+		checked, err = c.Stores.DiscoverNew(ctx, &r, p)
 		if err != nil {
 			return nil, err
 		}
@@ -123,6 +124,8 @@ func makeDirectoryThrough(
 
 			r.Stored = at.StoredEntry(ctx)
 			c.Stores.Syncer.MarkSynced(metasync.Target{Path: p, Scope: metasync.Children}, c.Host.Now())
+			c.Stores.Bulk.Created(p)
+			defer c.Stores.Bulk.Continue(bulk.NewNames, p)
 		}
 		return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, persist))
 	}, p)

@@ -4,6 +4,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/bulk"
 	"github.com/forebay/forebay/system/master/internal/coherence"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -22,18 +23,18 @@ type view struct {
 	pages  *pageCache
 	leader *Executor // nil on a follower, which serves only what rpc.ForAnyMaster allows
 	// On a follower, fresh has the queries that the leader has found to be within their intervals.
-	fresh     map[metasync.Query]bool
+	fresh     map[followerQuery]bool
 	uncounted bool // the reads are not those of a client, or are repeated after a sync
 	linked    bool // the operation has met a symbolic link
-	// synced has the syncs that have been made for the operation. If linked is set, they are not
-	// requested again.
-	synced []metasync.Query
+	// synced has the syncs that have been made for the operation, which are not requested again.
+	synced []metasync.Target
 
 	// checkFreshness sets sync if the result is valid only after a sync with the under store, and
 	// expiring if it soon will be.
 	sync     *syncRequest
 	expiring *metasync.Query
 	listing  *metasync.Query // set for the first page of a directory in an under store
+	work     bulk.Work       // the bulk work that the last path belongs to
 	// A handler sets reveals if its result includes metadata that clients can cache.
 	reveals coherence.Read
 }
@@ -52,6 +53,7 @@ func (v *view) read(op *proto.Operation) *proto.Result {
 	v.sync = nil
 	v.expiring = nil
 	v.listing = nil
+	v.work = bulk.Work{}
 	v.reveals = coherence.Read{}
 	v.linked = false
 	client := v.req.Client
@@ -123,6 +125,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	res := &proto.Result{}
 	if leases {
 		res.CacheLease = v.grantor(op.StreamId).Status(p, n)
+		v.leaseBulkWork(res.CacheLease, p)
 	}
 
 	s := v.statusFor(n, p)
@@ -172,7 +175,7 @@ func statusByID(v *view, id dfs.InodeID) (*proto.Result, error) {
 		return nil, dfs.Errorf(dfs.NotFound, "find", "", "the path of inode %d is not known", id)
 	}
 
-	res, err := getStatus(v, &proto.GetStatus{Path: string(p)})
+	res, err := getStatus(v, &proto.GetStatus{Path: string(p), Bulk: true})
 	v.sync, v.expiring = nil, nil
 	return res, err
 }
@@ -200,6 +203,9 @@ func (v *view) list(op *proto.ListStatus, read pageReader) (*proto.Result, error
 	dir, err := v.state.Status(v.reader, v.req, p)
 	if isFirstPage(op) {
 		v.checkFreshness(p, dir, err, listFreshness(op))
+	}
+	if v.leader != nil && op.Walker != 0 {
+		v.leader.Stores.Walkers.Continue(op.Walker, p, v.host.Now())
 	}
 	if err != nil || (v.sync != nil && dir.IsDir() && !dir.Loaded) {
 		return &proto.Result{}, err

@@ -92,7 +92,7 @@ func renameThrough(
 
 	if !storeChecksTarget(c, from, to, op) {
 		// Look for a target that another program has created in the store.
-		if err := discoverTarget(ctx, c, from, to, op); err != nil {
+		if err := discoverTarget(ctx, c, &r, from, to, op); err != nil {
 			return nil, err
 		}
 	}
@@ -109,12 +109,12 @@ func renameThrough(
 }
 
 // discoverTarget loads the target of a rename. For a new file, that is as cheap as for a create.
-func discoverTarget(ctx context.Context, c *call, from, to dfs.Path, op *proto.Rename) error {
+func discoverTarget(ctx context.Context, c *call, r *namespace.Request, from, to dfs.Path, op *proto.Rename) error {
 	if source, _, _, _ := c.State.Peek(from); source == nil || !source.Unpublished || op.NoReplace {
 		_, err := c.Stores.Discover(ctx, to)
 		return err
 	}
-	_, err := c.Stores.DiscoverNew(ctx, to)
+	_, err := c.Stores.DiscoverNew(ctx, r, to)
 	return err
 }
 

@@ -133,7 +133,7 @@ func (t *treeChange) run(ctx context.Context, root dfs.Path) error {
 
 // syncListing syncs the directory p if a listing of it would.
 func (t *treeChange) syncListing(ctx context.Context, p dfs.Path) error {
-	want := t.c.neededSync(t.c.SystemRequest(), p, true)
+	want := t.c.neededSync(t.c.SystemRequest(), p, freshness{children: true})
 	if want == nil {
 		return nil
 	}

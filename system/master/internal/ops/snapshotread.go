@@ -81,7 +81,7 @@ func (v *view) needsSnapshots(dir dfs.Path, name string) bool {
 
 	q := understore.SnapshotQuery(mount, dir, name)
 	_, err := namespace.Directory(v.reader, v.req, dir, namespace.PermSearch, opListSnapshots)
-	if slices.Contains(v.synced, q) || (err != nil && !understore.IsAbsent(err)) {
+	if slices.Contains(v.synced, q.Target()) || (err != nil && !understore.IsAbsent(err)) {
 		return false
 	}
 
@@ -104,7 +104,7 @@ func (v *view) checkSnapshotFreshness(s *proto.DatasetSnapshot, mayWait bool) {
 	case validity.Due() && mayWait && len(v.synced) == 0:
 		v.sync = &syncRequest{
 			Revalidation: understore.Revalidation{Query: q}, mount: mount,
-			optional: true, limit: understore.StaleReadLimit, repeats: true,
+			optional: true, limit: understore.OptionalSyncLimit, repeats: true,
 		}
 	case validity.Expiring():
 		v.expiring = &q

@@ -155,7 +155,7 @@ func (s *spec) purposeOf(op *proto.Operation) proto.Purpose {
 // checkLinks applies the rule of freshness to the entries on which r depends. It returns the first
 // sync that they need, or nil.
 func (v *view) checkLinks(r resolved, f freshness) *syncRequest {
-	f.children = false
+	f.children, f.rangeID = false, 0
 	v.sync = nil
 	for _, path := range r.paths {
 		for _, p := range path.Via {
@@ -265,7 +265,7 @@ func isStaleResolution(err error) bool {
 func (x *Executor) resolveSynced(
 	ctx context.Context, r namespace.Request, s *spec, op *proto.Operation,
 ) (out resolved, err error) {
-	for synced := []metasync.Query(nil); len(synced) < maxSyncs; {
+	for synced := []metasync.Target(nil); len(synced) < maxSyncs; {
 		var want *syncRequest
 		_ = x.State.View(func(reader inodestore.Reader) error {
 			v := x.newView(reader, &r)
@@ -283,7 +283,7 @@ func (x *Executor) resolveSynced(
 		if _, err := x.sync(ctx, want); err != nil {
 			return out, err
 		}
-		synced = append(synced, want.Query)
+		synced = append(synced, want.Target())
 	}
 	return out, errTooManySyncs(s.path(op))
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/bulk"
 	"github.com/forebay/forebay/system/master/internal/cachelease"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
@@ -21,10 +22,12 @@ import (
 // This file has the rule of freshness, which all operations on existing entries follow:
 //
 //   - An entry or a listing is synced before it is used, if its last sync is older than the
-//     interval.
+//     interval. With dfs.SyncAuto a read also needs a sync from after its call began, unless it is
+//     bulk work (current.go).
 //   - A name that the namespace lacks is looked up in the under store, unless the mount never syncs
 //     or the caller trusts listings within the interval.
-//   - During an outage, what the namespace knows is used as it is.
+//   - During an outage, what the namespace knows is used as it is, except for a listing with
+//     dfs.SyncAuto. Any other failure of the store fails the operation.
 
 // freshness is what a request demands of the metadata that it uses. The zero value is the default.
 type freshness struct {
@@ -33,22 +36,30 @@ type freshness struct {
 	override     bool
 	interval     time.Duration
 	trustListing bool
-	walk         time.Duration // see ListStatus.walk_ns
-	maxAge       time.Duration // see GetStatus.max_age_ns
+	bulk         bool           // see GetStatus.bulk
+	rangeID      uint64         // see GetStatus.range
+	walk         time.Duration  // see ListStatus.walk_ns
+	walker       uint64         // see ListStatus.walker
+	part         *metasync.Part // see ListStatus.partial_sync
+	maxAge       time.Duration  // see GetStatus.max_age_ns
 }
 
 func statusFreshness(op *proto.GetStatus) freshness {
 	return freshness{
 		override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing,
-		maxAge: time.Duration(op.MaxAgeNs),
+		bulk: op.Bulk, rangeID: op.Range, maxAge: time.Duration(op.MaxAgeNs),
 	}
 }
 
 func listFreshness(op *proto.ListStatus) freshness {
-	return freshness{
-		children: true, override: op.SyncOverride, interval: time.Duration(op.SyncInterval),
-		walk: max(time.Duration(op.WalkNs), 0), maxAge: time.Duration(op.MaxAgeNs),
+	f := freshness{
+		children: true, override: op.SyncOverride, interval: time.Duration(op.SyncInterval), bulk: op.Bulk,
+		walk: max(time.Duration(op.WalkNs), 0), walker: op.Walker, maxAge: time.Duration(op.MaxAgeNs),
 	}
+	if op.PartialSync && !strings.ContainsAny(op.StartAfter+op.SyncPrefix, "/\x00") {
+		f.part = &metasync.Part{After: op.StartAfter, Prefix: op.SyncPrefix}
+	}
+	return f
 }
 
 func isFirstPage(op *proto.ListStatus) bool { return op.StartAfter == "" || op.FirstPage }
@@ -70,9 +81,13 @@ func (f freshness) query(p dfs.Path, mount *mounttable.Mount) metasync.Query {
 type syncRequest struct {
 	understore.Revalidation
 	mount *mounttable.Mount
-	// optional means that the operation can use the namespace as it is if the store fails or hangs.
+	// optional means that the operation can use the namespace as it is if the store is away or hangs.
 	optional bool
 	limit    time.Duration // if positive, how long the operation waits for an optional sync
+	// awaitsStore means that an outage fails the optional sync with StoreUnavailable after all, so
+	// that the client waits.
+	awaitsStore bool
+	kind        bulk.Kind // of the work that waits for the sync
 	// directory is set for the sync of one known entry. It is that entry, or else its parent.
 	directory dfs.Path
 	// repeats means that the operation must be run again even if the sync fails, and may then need
@@ -91,13 +106,14 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 		return
 	}
 
+	current := f.needsCurrent(mount)
 	recent := metasync.Query{Path: p, Children: f.children, Interval: f.maxAge}
-	if f.maxAge > 0 && f.requested(mount) != 0 && v.validity(recent, f.maxAge).Due() {
+	if f.maxAge > 0 && !current && f.requested(mount) != 0 && v.validity(recent, f.maxAge, false).Due() {
 		f.override, f.interval = true, f.maxAge
 	}
 
 	q := f.query(p, mount)
-	if v.linked && slices.Contains(v.synced, q) {
+	if slices.Contains(v.synced, q.Target()) {
 		return
 	}
 
@@ -126,14 +142,31 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 		return
 	}
 
-	validity := v.validity(q, interval)
+	if f.children && (current || interval == 0) {
+		want.Part = f.part
+	}
+
+	kind := bulk.Reads
+	if current {
+		if known && understore.IsAbsent(err) {
+			kind = bulk.NewNames
+		}
+		want.Query = v.currentQuery(q, n, kind, f)
+		q = want.Query
+	}
+	if v.listing != nil {
+		v.listing = new(q)
+	}
+
+	validity := v.validity(q, interval, current)
 	stale := !known || want.RecheckAbsence || validity.Due()
-	if v.leader != nil && !v.uncounted && !v.linked && !f.override && interval >= 0 {
+	if v.leader != nil && !v.uncounted && !v.linked && !f.override && !current && interval >= 0 {
 		v.leader.Stores.CountRead(mount.ID, err == nil && known && stale)
 	}
 
 	if !stale {
 		if err == nil && interval > 0 && validity.Expiring() {
+			q.Since = time.Time{}
 			v.expiring = new(q)
 		}
 		return
@@ -142,12 +175,9 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	// A request for an interval of 0 fails during an outage, because its caller is about to act on
 	// what the store has now. So does a miss in a mount with that interval.
 	strict := interval == 0 && (f.override || understore.IsAbsent(err))
-	v.sync = &syncRequest{Revalidation: want, mount: mount, optional: known && !strict, repeats: v.linked}
-
-	// A store that is only slow or busy is no reason to serve stale metadata. The exception is a
-	// directory with the default interval that is too large to list while its reader waits.
-	if f.children && err == nil && q.Interval == dfs.SyncAuto {
-		v.sync.limit = understore.StaleReadLimit
+	v.sync = &syncRequest{
+		Revalidation: want, mount: mount, optional: known && !strict, repeats: v.linked,
+		awaitsStore: current && f.children, kind: kind,
 	}
 
 	switch {
@@ -159,12 +189,13 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 }
 
-// validity returns the validity of q, whose effective sync interval is given.
-func (v *view) validity(q metasync.Query, interval time.Duration) metasync.Validity {
+// validity returns the validity of q, whose effective sync interval is given. For current, see
+// freshness.needsCurrent.
+func (v *view) validity(q metasync.Query, interval time.Duration, current bool) metasync.Validity {
 	switch {
 	case v.leader != nil:
 		return v.leader.Stores.Syncer.Validity(q)
-	case interval < 0 || v.fresh[q]:
+	case interval < 0 || v.fresh[followerQuery{q, current}]:
 		return metasync.Forever
 	}
 	return metasync.Validity{}
@@ -188,8 +219,8 @@ func (v *view) absenceKnown(p dfs.Path) bool {
 	return err == nil && known != nil && known.Loaded
 }
 
-// neededSync returns the sync that a read of p, or of its children, by r would need, or nil.
-func (x *Executor) neededSync(r namespace.Request, p dfs.Path, children bool) (want *syncRequest) {
+// neededSync returns the sync that a read of p by r would need, or nil.
+func (x *Executor) neededSync(r namespace.Request, p dfs.Path, f freshness) (want *syncRequest) {
 	if x.Stores.OutsideMounts(p) {
 		return nil
 	}
@@ -198,7 +229,7 @@ func (x *Executor) neededSync(r namespace.Request, p dfs.Path, children bool) (w
 		v := x.newView(reader, &r)
 		v.uncounted = true
 		n, err := x.State.Status(reader, &r, p)
-		v.checkFreshness(p, n, err, freshness{children: children})
+		v.checkFreshness(p, n, err, f)
 		want = v.sync
 		return nil
 	})
@@ -218,7 +249,9 @@ func (x *Executor) entrySyncs(r namespace.Request, s *spec, op *proto.Operation)
 				return
 			}
 		}
-		if want := x.neededSync(r, p, false); want != nil {
+
+		// The store itself checks an entry that is changed, but a name that is taken may be free.
+		if want := x.neededSync(r, p, freshness{bulk: !onlyIfPresent}); want != nil {
 			want.FollowsSymlinks = !op.NoFollow
 			wants = append(wants, want)
 		}
@@ -280,32 +313,56 @@ func (x *Executor) awaitChanges(ctx context.Context, s *spec, op *proto.Operatio
 	return err
 }
 
-// sync runs the sync that want describes. It returns false and no error if the sync is optional and
-// the under store has failed or hangs, so that a mount stays usable during an outage.
-func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, err error) {
-	revalidate := func(ctx context.Context) error { return x.Stores.Revalidate(ctx, want.Revalidation) }
-	if !want.optional {
-		err := revalidate(ctx)
-		return err == nil, err
+// syncResult is the outcome of a sync that has not failed.
+type syncResult struct {
+	// skipped means that the sync was optional and the under store is away or hangs. A mount thus
+	// stays usable during an outage.
+	skipped bool
+	until   string // see metasync.Syncer.SyncPart
+}
+
+// sync runs the sync that want describes.
+func (x *Executor) sync(ctx context.Context, want *syncRequest) (syncResult, error) {
+	defer x.Stores.Bulk.Continue(want.kind, want.Path)
+	var until string // An optional sync can outlive this call, so read it only after a success.
+	revalidate := func(ctx context.Context) (err error) {
+		until, err = x.Stores.Revalidate(ctx, want.Revalidation)
+		return err
 	}
 
 	var storeErr error
-	if want.directory != "" {
+	switch {
+	case !want.optional:
+		storeErr = revalidate(ctx)
+	case want.directory != "":
 		storeErr = x.Stores.TryIn(ctx, want.mount, want.directory, revalidate)
-	} else {
+	default:
 		storeErr = x.Stores.Try(ctx, want.mount, want.limit, revalidate)
 	}
-	if storeErr == nil || ctx.Err() != nil {
-		return storeErr == nil, storeErr
+
+	if storeErr == nil {
+		return syncResult{until: until}, nil
+	}
+	if !want.optional || ctx.Err() != nil {
+		return syncResult{}, storeErr
 	}
 
 	// The sync also fails if this master is no longer the leader. Check that before treating the
-	// failure as an under-store outage.
+	// failure as the under store's.
 	if err := x.ReadIndex.Wait(ctx); err != nil {
-		return false, err
+		return syncResult{}, err
 	}
+
+	outage := understore.AsOutage(storeErr, want.Path)
+	switch {
+	case outage == nil && !want.Snapshots: // A dataset snapshot is the same whatever the store says.
+		return syncResult{}, storeErr
+	case want.awaitsStore:
+		return syncResult{}, outage
+	}
+
 	x.Stores.LogStale(want.mount, storeErr)
-	return false, nil
+	return syncResult{skipped: true}, nil
 }
 
 // readSynced syncs a read's path with the under store and then repeats the read. During an outage
@@ -314,12 +371,12 @@ func (x *Executor) sync(ctx context.Context, want *syncRequest) (synced bool, er
 func (x *Executor) readSynced(
 	ctx context.Context, req namespace.Request, op *proto.Operation, want *syncRequest, known *proto.Result,
 ) *proto.Result {
-	for done := []metasync.Query(nil); len(done) < maxSyncs; {
+	for done := []metasync.Target(nil); len(done) < maxSyncs; {
 		synced, err := x.syncInSlot(ctx, want)
 		if err != nil {
 			return errorResult(err)
 		}
-		if !synced && !want.repeats {
+		if synced.skipped && !want.repeats {
 			return known
 		}
 
@@ -329,13 +386,14 @@ func (x *Executor) readSynced(
 			return errorResult(err)
 		}
 
-		done = append(done, want.Query)
+		done = append(done, want.Target())
 		var pending cachelease.Invalidations
 		_ = x.State.View(func(r inodestore.Reader) error {
 			v := x.newView(r, &req)
 			v.uncounted = true
 			v.synced = done
 			known = v.read(op)
+			known.SyncedUntil = []byte(synced.until)
 			pending = x.Coherence.Pending(r, v.reveals)
 			if !v.linked && !want.repeats {
 				v.sync = nil
@@ -355,10 +413,10 @@ func (x *Executor) readSynced(
 }
 
 // syncInSlot is like sync for a caller that holds no slot of the under store.
-func (x *Executor) syncInSlot(ctx context.Context, want *syncRequest) (synced bool, err error) {
+func (x *Executor) syncInSlot(ctx context.Context, want *syncRequest) (syncResult, error) {
 	if !want.optional { // Stores.Try limits the optional syncs.
 		if err := x.slots.Acquire(ctx, want.mount.ID, 1); err != nil {
-			return false, dfs.Wrap(err, "wait for the under store", string(want.Path))
+			return syncResult{}, dfs.Wrap(err, "wait for the under store", string(want.Path))
 		}
 		defer x.slots.Release(want.mount.ID, 1)
 	}

@@ -23,7 +23,7 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 	}
 
 	n, err := v.state.Status(v.reader, v.req, p)
-	v.checkFreshness(p, n, err, freshness{})
+	v.checkFreshness(p, n, err, freshness{bulk: true})
 	usage, err := v.usage(p)
 	if err == nil && usage.Directory {
 		usage.Stale = v.isTreeStale(p)
@@ -34,7 +34,8 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 // isTreeStale reports whether a sync is due for the tree at p, or for a store mounted below p.
 func (v *view) isTreeStale(p dfs.Path) bool {
 	due := func(dir dfs.Path, mount *mounttable.Mount) bool {
-		if v.leader == nil { // A follower knows no sync times.
+		// A follower knows no sync times, and totals are like a listing, which dfs.SyncAuto always syncs.
+		if v.leader == nil || mount.SyncInterval == dfs.SyncAuto {
 			return mount.Interval() >= 0
 		}
 		return v.leader.Stores.Syncer.TreeValidity(dir, mount).Due()

@@ -84,13 +84,7 @@ func (b *barrier) waitsFor(file namespace.File) bool {
 		return false
 	}
 
-	// A FUSE mount queues its empty files with any write type. They have no data, and waiting for
-	// them would add seconds to ordinary renames.
-	rank := ufs.RankOf(n.Name, n.Length)
-	if rank == ufs.RankEmpty && b.Rank == ufs.RankDirectory {
-		return false
-	}
-	return rank < b.Rank
+	return ufs.RankOf(n.Name, n.Length) < b.Rank
 }
 
 // MayPrecedeFiles reports whether the caller must call AwaitFiles before it makes the change pub in

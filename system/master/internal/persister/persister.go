@@ -7,7 +7,6 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/blockmanager"
 	"github.com/forebay/forebay/system/master/internal/commit"
 	"github.com/forebay/forebay/system/master/internal/leadership"
@@ -23,8 +22,6 @@ const (
 	persistBackoffMin = time.Second
 	persistBackoffMax = time.Minute
 	maxPersistResults = 64 // results processed concurrently, per mount
-	EmptyFileDelay    = time.Second
-	maxEmptyFileDelay = 10 * time.Second // the longest delay for an empty file that keeps changing
 )
 
 // PageSize is the number of queued files that are read under one lock.
@@ -236,9 +233,8 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 		return false
 	}
 
-	postponed := tooEarly(file.Inode, now) && now.Sub(state.firstSeen) < maxEmptyFileDelay
 	mayBeRenamed := file.Inode.Length >= largeFileBytes && now.Sub(state.behindSince) < largeFileDelay
-	if postponed || mayBeRenamed || p.holdBack(file, state) {
+	if mayBeRenamed || p.holdBack(file, state) {
 		return false
 	}
 
@@ -276,13 +272,6 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 		Properties: file.Inode.Xattr[dfs.PropertiesXattr],
 	})
 	return true
-}
-
-// tooEarly reports whether to postpone an empty file. New empty files are usually about to be
-// written, renamed or removed, which is cheaper before the under store has them.
-func tooEarly(n *inodestore.Inode, now time.Time) bool {
-	age := now.Sub(n.ModTime) // Users can set any time, so this may be negative.
-	return n.Length == 0 && (n.Writing || (age >= 0 && age < EmptyFileDelay))
 }
 
 // choose returns a live worker that holds the file's first block, or any live worker for an empty

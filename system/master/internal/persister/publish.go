@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -129,7 +130,7 @@ func (p *Persister) publish(res *proto.PersistResult) error {
 			p.stores.RefreshAncestors(p.Ctx, &writer, path)
 		}
 
-		if n.Unpublished && n.Length <= maxUncheckedBytes && p.stores.JustListed(path.Parent()) {
+		if n.Unpublished && n.Length <= maxUncheckedBytes && p.stores.IsListed(path.Parent(), time.Time{}) {
 			seen = &ufs.Entry{} // The condition of the commit finds a rival.
 		} else {
 			seen, err = p.lookUp(path, res)

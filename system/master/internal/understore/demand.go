@@ -122,9 +122,9 @@ func (d *demand) usageOf(p dfs.Path) (u namespace.Usage, ok bool) {
 	return u, ok && err == nil
 }
 
-// Wait waits until l has finished, or has run for too long. l may be nil.
+// Wait waits until l has finished, or has run for too long.
 func (l *listing) Wait(ctx context.Context, h host.Host) {
-	if l == nil || l.timeout(h.Now()) <= 0 {
+	if l.timeout(h.Now()) <= 0 {
 		return
 	}
 

@@ -125,10 +125,10 @@ func (m *Manager) ListAhead(q metasync.Query, miss bool) {
 	}
 
 	for _, dir := range m.walks.extend(w, m.directoriesAfter(q.Path, siblings), now) {
-		next := metasync.Query{Path: dir, Children: true, Interval: q.Interval}
+		next := metasync.Query{Path: dir, Children: true, Interval: q.Interval, Since: q.Since}
 		m.inBackground(mount, next.Target(), func(ctx context.Context) {
 			probeListedAhead.Reached(m.Host)
-			_ = m.Revalidate(ctx, Revalidation{Query: next}) // The walk meets an error itself.
+			_, _ = m.Revalidate(ctx, Revalidation{Query: next}) // The walk meets an error itself.
 		})
 	}
 }

@@ -6,10 +6,12 @@ package understore
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
+	"github.com/forebay/forebay/system/master/internal/bulk"
 	"github.com/forebay/forebay/system/master/internal/leadership"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/mounttable"
@@ -29,8 +31,12 @@ const maxTries = 256
 // Manager accesses under stores during one leadership epoch. It is safe for concurrent use.
 type Manager struct {
 	*leadership.Epoch
-	Syncer *metasync.Syncer
+	Syncer  *metasync.Syncer
+	Bulk    *bulk.Detector
+	Walkers Walkers
+	Ranges  RangedReads
 
+	linkUses  atomic.Uint64
 	demand    *demand
 	walks     walks
 	activity  mountActivities
@@ -53,6 +59,7 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 		demand:    newDemand(epoch.Host, epoch.State),
 		activity:  mountActivities{h: epoch.Host, mounts: epoch.State.Mounts, byID: map[dfs.MountID]*mountActivity{}},
 		Syncer:    metasync.New(epoch.Host, epoch.State, epoch.Evaluator, handles.Get, onRemoved),
+		Bulk:      bulk.New(epoch.Host),
 		onRemoved: onRemoved,
 		handles:   handles,
 		mkdirs:    flow.NewSingleflight[dfs.InodeID, struct{}](epoch.Host),
@@ -62,6 +69,9 @@ func New(epoch *leadership.Epoch, handles *Handles, onRemoved namespace.Removed)
 	}
 
 	m.walks.children.Limit, m.walks.marks.Limit = maxWalkedPaths, maxWalkedPaths
+	m.Walkers.walks.Limit = maxWalkedPaths
+	m.Ranges.opens.Limit = maxRangedFiles
+	m.Syncer.OnChange = m.noteChange
 	return m
 }
 

@@ -2,6 +2,7 @@ package understore
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -108,9 +109,10 @@ const (
 	// rootProbeTimeout is how long the leader waits for a Stat of a store's root before it sends
 	// another.
 	rootProbeTimeout = 5 * time.Second
-	// StaleReadLimit is how long an operation that may continue without a slow metadata sync, such
-	// as the listing of a huge directory, waits for it. The sync continues in the background.
-	StaleReadLimit = 3 * time.Second
+	// OptionalSyncLimit is how long an operation waits for a sync that it can do without, such as
+	// the search for a name that a conditional write checks again. The sync continues in the
+	// background.
+	OptionalSyncLimit = 3 * time.Second
 	// A directory is stalled for stallPeriod if the sync of one entry has taken stallThreshold,
 	// which is well below a client's timeout. A part of a store can hang while its root answers.
 	stallThreshold = 10 * time.Second
@@ -125,9 +127,32 @@ type probe struct {
 	done  host.Event
 }
 
+// errSilent is the cause of the errors for a store that does not respond.
+var errSilent = errors.New("it does not respond: see 'forebay admin doctor'")
+
 func errHung(mount *mounttable.Mount) error {
-	return dfs.Errorf(dfs.UnderStore, "reach the under store of", string(mount.Path),
-		"it does not respond: see 'forebay admin doctor'")
+	return errSilentAt("reach the under store of", mount.Path)
+}
+
+func errSilentAt(op string, p dfs.Path) error {
+	return &dfs.Error{Kind: dfs.UnderStore, Op: op, Path: string(p), Detail: errSilent.Error(), Err: errSilent}
+}
+
+// AsOutage returns a StoreUnavailable error if err, the result of Try or TryIn, means that the store
+// is away or does not answer in time. It returns nil for any other error, such as a refused key.
+func AsOutage(err error, p dfs.Path) error {
+	late := dfs.IsKind(err, dfs.DeadlineExceeded)
+	if !late && !ufs.IsOutage(err) && !errors.Is(err, errSilent) {
+		return nil
+	}
+	if dfs.IsKind(err, dfs.StoreUnavailable) {
+		return err
+	}
+
+	return &dfs.Error{
+		Kind: dfs.StoreUnavailable, Op: "ask the under store about", Path: string(p), Detail: dfs.DetailOf(err),
+		RetryAfter: ufs.OutagePause,
+	}
 }
 
 // Try runs f, which accesses mount's under store, for a caller that can continue without the
@@ -184,7 +209,7 @@ func (m *Manager) TryIn(
 	m.mu.Unlock()
 
 	if stalled {
-		return dfs.Errorf(dfs.UnderStore, "sync", string(dir), "the store does not respond: see 'forebay admin doctor'")
+		return errSilentAt("ask the under store about", dir)
 	}
 
 	return m.Try(ctx, mount, 0, func(ctx context.Context) error {

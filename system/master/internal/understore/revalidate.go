@@ -18,31 +18,44 @@ type Revalidation struct {
 	RecheckAbsence bool
 	// FollowsSymlinks means that the reader would follow a symbolic link above the path.
 	FollowsSymlinks bool
+	// Part, if not nil, lets a listing sync only that part of the directory.
+	Part *metasync.Part
 }
 
+// linkLifetime is how long a missing ancestor is not taken for a new symbolic link, unless the sync
+// interval is shorter.
+const linkLifetime = 10 * time.Second
+
 // Revalidate syncs the metadata of r. When many reads in one directory or tree need that, it lists
-// the directory or tree instead; see demand.
-func (m *Manager) Revalidate(ctx context.Context, r Revalidation) error {
+// the directory or tree instead; see demand. For until, see metasync.Syncer.SyncPart.
+func (m *Manager) Revalidate(ctx context.Context, r Revalidation) (until string, err error) {
 	mount, _ := m.State.Mounts().Resolve(r.Path)
 	if mount == nil {
-		return nil
+		return "", nil
 	}
 
 	if r.Snapshots {
-		return m.revalidateSnapshots(ctx, r.Query)
+		return "", m.revalidateSnapshots(ctx, r.Query)
 	}
 
 	m.Syncer.RecallTimes(r.Path)
 	m.syncAncestors(ctx, r.Query, mount)
-	if r.Interval != 0 && !m.isAnswered(r.Query) {
-		m.listingFor(ctx, r.Query, mount).Wait(ctx, m.Host)
+	narrow := r.Part != nil && *r.Part != metasync.Part{}
+	if r.Interval != 0 && !narrow && !m.isAnswered(r.Query) {
+		if l := m.listingFor(ctx, r.Query, mount); l != nil && !l.began.Before(r.Since) {
+			l.Wait(ctx, m.Host)
+		}
 	}
 
-	err := m.syncUnanswered(ctx, r)
-	if err == nil && r.FollowsSymlinks && mount.Symlinks && !mount.POSIX {
-		return m.findSymlinkAbove(ctx, r.Path, min(mount.IntervalFor(r.Interval), listingLifetime))
+	if n, _, _, _ := m.State.Peek(r.Path); n != nil && r.Part != nil && (r.Interval == 0 || !m.isAnswered(r.Query)) {
+		return m.Syncer.SyncPart(ctx, r.Path, *r.Part)
 	}
-	return err
+
+	err = m.syncUnanswered(ctx, r)
+	if err == nil && r.FollowsSymlinks && mount.Symlinks && !mount.POSIX {
+		return "", m.findSymlinkAbove(ctx, r.Path, min(mount.IntervalFor(r.Interval), linkLifetime))
+	}
+	return "", err
 }
 
 // findSymlinkAbove loads the unknown ancestors of p, which an object store lacks, because one of
@@ -104,12 +117,23 @@ func (m *Manager) syncAncestors(ctx context.Context, q metasync.Query, mount *mo
 }
 
 // syncOne makes the smallest sync that answers q.
-func (m *Manager) syncOne(ctx context.Context, q metasync.Query) error {
+func (m *Manager) syncOne(ctx context.Context, q metasync.Query) (err error) {
 	if q.Children {
 		defer m.demand.Announce(q.Target())()
-		return m.SyncChildren(ctx, q.Path)
+		err = m.SyncChildren(ctx, q.Path)
+	} else {
+		err = m.Syncer.Confirm(ctx, q.Path)
 	}
-	return m.Syncer.Confirm(ctx, q.Path)
+
+	// Those calls may have joined a sync that began too early.
+	q.Interval = OperationTimeout
+	switch {
+	case err != nil || q.Since.IsZero() || !m.Syncer.Validity(q).Due():
+		return err
+	case q.Children:
+		return m.Syncer.SyncNow(ctx, q.Path, true)
+	}
+	return m.Syncer.ConfirmNow(ctx, q.Path)
 }
 
 // isAnswered reports whether the namespace has the answer to q, and that answer is fresh.

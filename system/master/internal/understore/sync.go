@@ -77,7 +77,7 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 		return false
 	}
 
-	err := m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
+	err := m.Try(ctx, mount, OptionalSyncLimit, func(ctx context.Context) error {
 		at, err := m.Locate(ctx, probe)
 		if err != nil || at.Store == nil {
 			return err
@@ -103,7 +103,7 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 // attempt did to the under store. Other programs may have changed the store since, and the
 // mutations that wait for the lock have already synced. It gives up silently during an outage.
 func (m *Manager) Resync(ctx context.Context, lock *namespace.PathLock, paths ...dfs.Path) {
-	ctx, cancel := m.Host.WithTimeout(ctx, StaleReadLimit)
+	ctx, cancel := m.Host.WithTimeout(ctx, OptionalSyncLimit)
 	defer cancel()
 	for _, p := range paths {
 		_ = m.Syncer.PathLocked(ctx, lock, p)
@@ -169,7 +169,7 @@ func (m *Manager) RefreshBeforeUnlink(ctx context.Context, r *namespace.Request,
 func (m *Manager) RefreshAncestors(ctx context.Context, r *namespace.Request, p dfs.Path) {
 	mount, _ := m.State.Mounts().Resolve(p)
 	if mount != nil && mount.POSIX && mount.Interval() >= 0 && !r.Identity.Superuser(m.Superuser) {
-		_ = m.Try(ctx, mount, StaleReadLimit, func(ctx context.Context) error {
+		_ = m.Try(ctx, mount, OptionalSyncLimit, func(ctx context.Context) error {
 			return m.Syncer.Ancestors(ctx, p, false, 0)
 		})
 	}

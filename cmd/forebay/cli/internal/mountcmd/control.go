@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot"
+	"github.com/forebay/forebay/system/ufs"
 )
 
 // serveControl lets other commands find this daemon. source is the URI of a standalone mount's
@@ -45,7 +46,10 @@ func (d *daemon) serveControl(source string) {
 	var err error
 	d.control, err = control.Serve(description, func(ctx context.Context) control.Usage {
 		u := control.Usage{UnsentFiles: m.UnsentFiles()}
-		err := d.withOwnClient(func(c *client.Client) error { return measure(ctx, admin.For(c), o.Root, &u) })
+		err := d.withOwnClient(func(c *client.Client) error {
+			u.StoreError = d.storeRefusal(ctx, c, o.Root)
+			return measure(ctx, admin.For(c), o.Root, &u)
+		})
 		if err != nil {
 			u.Error = err.Error()
 		}
@@ -84,6 +88,27 @@ func (d *daemon) withOwnClient(do func(*client.Client) error) error {
 		return err
 	}
 	return do(c)
+}
+
+// refusalTimeout is how long the status of a mount waits for its store.
+const refusalTimeout = time.Second
+
+// storeRefusal returns why the store of root refuses a lookup, as it does once its key has expired.
+// It returns "" if the store answers, is away, or is never asked.
+func (d *daemon) storeRefusal(ctx context.Context, c *client.Client, root dfs.Path) string {
+	ctx, cancel := d.h.WithTimeout(ctx, refusalTimeout)
+	defer cancel()
+
+	s, err := c.Stat(ctx, string(root), client.WithoutSync())
+	if err != nil || s.NeverSynced || s.Snapshot != nil {
+		return ""
+	}
+
+	_, err = c.Stat(ctx, string(root.Join(ufs.TempPrefix+"status")), client.WithSyncInterval(0))
+	if err == nil || ctx.Err() != nil || dfs.IsKind(err, dfs.NotFound) || ufs.IsOutage(err) {
+		return ""
+	}
+	return dfs.DetailOf(err)
 }
 
 // measure asks the cluster for the state of its cache, and for the pending files below root.

@@ -187,6 +187,8 @@ func daemonStatus(ctx context.Context, point string, d *control.Daemon) mountSta
 		s.Problem = control.ErrHung.Error()
 	case d.Usage != nil && d.Usage.Error != "":
 		s.Problem = d.Usage.Error
+	case d.Usage != nil && d.Usage.StoreError != "":
+		s.Problem = "the store refuses requests, so opens and listings fail: " + d.Usage.StoreError
 	}
 
 	if d.Usage != nil && d.Usage.Error != "" { // Zeros would say that nothing is pending.

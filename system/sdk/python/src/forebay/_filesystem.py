@@ -8,6 +8,7 @@ import inspect
 import os
 import posixpath
 import pwd
+import secrets
 import warnings
 import weakref
 from collections.abc import AsyncIterator, Sequence
@@ -171,6 +172,7 @@ class ForebayFileSystem(AsyncFileSystem):
         if url_masters:
             self._path(url_masters)
         self._invalidations = Invalidations()
+        self._walkers = secrets.randbits(63)
         self._clients: dict[asyncio.AbstractEventLoop, _Client] = {}
 
     @classmethod
@@ -311,6 +313,7 @@ class ForebayFileSystem(AsyncFileSystem):
         """
         path, infos = self._strip_protocol(path), []
         request = pb.ListStatus(path=self._path(path), sync_override=refresh, **self._invalidations.limits(self._path(path)))
+        request.walker = walker = self._walkers + os.getpid()  # The master recognizes a walk by its listings.
         while True:
             page = await self._client.reader.namespace.read(list_status=request, no_follow=not follow_links)
             for status in page.entries:
@@ -321,7 +324,7 @@ class ForebayFileSystem(AsyncFileSystem):
                     infos.append(_info(status, name))
             if not page.next_token:
                 break
-            request = pb.ListStatus(path=page.status.path, start_after=page.next_token)
+            request = pb.ListStatus(path=page.status.path, start_after=page.next_token, walker=walker)
 
         if follow_links and page.status.type == pb.FILE_TYPE_SYMLINK:
             await self._info(path)  # Report why a broken link cannot be listed.

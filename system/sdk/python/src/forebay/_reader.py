@@ -222,7 +222,10 @@ class Reader:
         return await self._read_slice(path, start, end)
 
     async def _read_slice(self, path: str, start: int | None, end: int | None) -> bytes:
-        file = await self.open(path)
+        request = self._lookup(path, _ROUTE_BLOCKS, sync=False)
+        if start or end is not None:  # Slices in quick succession count as one open.
+            request.range = hash((start, end)) % 2**32 + 2
+        file = OpenFile(await self.namespace.read(get_status=request))
         return await self.read(file, *slice(start, end).indices(file.ref.length)[:2])
 
     async def read_files(self, paths: Sequence[str]) -> list[bytes | ForebayError]:

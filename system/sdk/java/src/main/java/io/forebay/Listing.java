@@ -6,10 +6,14 @@ import io.forebay.proto.ListStatus;
 import io.forebay.proto.Operation;
 import io.forebay.proto.Result;
 import java.io.IOException;
+import java.util.concurrent.ThreadLocalRandom;
 
 /** The entries of a directory in the order of their names, fetched a page at a time. */
 public final class Listing {
   private static final System.Logger LOG = System.getLogger(Listing.class.getName());
+
+  /** The leader recognizes a walk by the listings of one thread. */
+  private static final long WALKERS = ThreadLocalRandom.current().nextLong();
 
   private final ForebayClient client;
   private final String path;
@@ -20,7 +24,7 @@ public final class Listing {
   Listing(ForebayClient client, String path) throws IOException {
     this.client = client;
     this.path = path;
-    request = ListStatus.newBuilder().setPath(path);
+    request = ListStatus.newBuilder().setPath(path).setWalker(WALKERS + Thread.currentThread().threadId());
     fetch();
     if (page.getStatus().getType() == FileType.FILE_TYPE_SYMLINK) {
       client.lookup(path, 0, false); // Report why a broken link cannot be listed.
