@@ -31,6 +31,7 @@ type machine struct {
 	namespace int    // the ID of a process in the namespace
 	uid       int
 	environ   []string
+	timeout   time.Duration // of each script that run runs
 }
 
 // newMachine returns a machine whose commands run as uid, with only the variables that they need.
@@ -64,6 +65,7 @@ func newMachine(t *testing.T, uid int) *machine {
 
 	m := &machine{t: t, dir: filepath.Join(base, "home"), namespace: holder.Process.Pid, uid: uid}
 	m.environ = []string{"PATH=" + base + "/bin:" + os.Getenv("PATH"), "HOME=" + m.dir, asForebay + "=1"}
+	m.timeout = commandTimeout
 	t.Cleanup(func() {
 		m.signal(syscall.SIGKILL, m.processes()...)
 		_ = in.Close()
@@ -97,6 +99,13 @@ func (m *machine) with(variables ...string) *machine {
 	return &other
 }
 
+// within returns the same machine with another timeout for scripts.
+func (m *machine) within(timeout time.Duration) *machine {
+	other := *m
+	other.timeout = timeout
+	return &other
+}
+
 func (m *machine) command(ctx context.Context, script string) *exec.Cmd {
 	id := strconv.Itoa(m.uid)
 	cmd := exec.CommandContext(ctx, "nsenter", "--mount", "--target", strconv.Itoa(m.namespace), "--setuid", id,
@@ -109,7 +118,7 @@ func (m *machine) command(ctx context.Context, script string) *exec.Cmd {
 // run runs a script, and returns its output and its exit code.
 func (m *machine) run(script string) (string, int) {
 	m.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), m.timeout)
 	defer cancel()
 
 	cmd := m.command(ctx, script)

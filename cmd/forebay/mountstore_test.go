@@ -40,6 +40,7 @@ type bucket struct {
 	client   *minio.Client // bypasses the proxy
 	endpoint string
 
+	requests     atomic.Int64 // all that reach the proxy
 	gets         atomic.Int64 // requests for the contents of objects
 	refuseWrites atomic.Bool
 	down         atomic.Bool
@@ -66,6 +67,7 @@ func newBucket(t *testing.T, objects ...string) *bucket {
 	}
 
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		b.requests.Add(1)
 		switch {
 		case b.down.Load():
 			panic(http.ErrAbortHandler)
@@ -116,7 +118,7 @@ func (b *bucket) makePublic() {
 func (b *bucket) variables() []string {
 	return []string{
 		"AWS_ENDPOINT_URL=" + b.endpoint, "AWS_ACCESS_KEY_ID=" + s3server.AccessKey,
-		"AWS_SECRET_ACCESS_KEY=" + s3server.SecretKey,
+		"AWS_SECRET_ACCESS_KEY=" + s3server.SecretKey, "AWS_EC2_METADATA_DISABLED=true",
 	}
 }
 
