@@ -198,8 +198,8 @@ test-spark: ## Run queries with PySpark on forebay:// and s3a://. Needs Java, Ma
 
 WITH_CLIENTS = $(INSTALL)/clients $(BIN)/clients $(@:test-%=%) && FOREBAY_CLIENTS=$(BIN)/clients $(SUITE) ./system/gateway -run
 
-test-s3: ## Test the S3 gateway with six clients and versitygw's suite. Needs Python and micromamba.
-	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite|TestS3SyncAfterBucket'
+test-s3: ## Test the S3 gateway with seven clients and versitygw's suite. Needs Python and micromamba.
+	$(WITH_CLIENTS) 'TestS3Tools|TestS3Suite|TestS3SyncAfterBucket|TestS3Tables'
 
 test-webhdfs: ## Test WebHDFS with Hadoop and fsspec. Needs Python, Java and Maven.
 	$(WITH_CLIENTS) TestHadoop

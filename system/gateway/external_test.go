@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/bench/remotestore"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/testenv"
 )
 
@@ -35,7 +36,7 @@ func (f *fixture) command(u user, name string, args ...string) *exec.Cmd {
 	cmd.Dir = f.TempDir()
 	cmd.Env = []string{
 		"PATH=" + filepath.Dir(name) + ":" + os.Getenv("PATH"), "HOME=" + cmd.Dir, "LANG=C.UTF-8",
-		"PYTHONDONTWRITEBYTECODE=1",
+		"PYTHONDONTWRITEBYTECODE=1", "AWS_EC2_METADATA_DISABLED=true",
 		"FOREBAY_CLIENTS=" + os.Getenv("FOREBAY_CLIENTS"), "AWS_ENDPOINT_URL=http://" + f.gateway.S3,
 		"AWS_REGION=us-east-1",
 		"AWS_DEFAULT_REGION=us-east-1", "AWS_ACCESS_KEY_ID=" + u.key.ID, "AWS_SECRET_ACCESS_KEY=" + u.key.Secret,
@@ -62,14 +63,33 @@ func pytest(t *testing.T, target, file, as string, prepare ...func(*fixture)) {
 		step(f)
 	}
 
+	f.succeeds(f.pytestCommand(f.newUser(as), dir, file))
+}
+
+// pytestCommand returns a command that runs a file of testdata with the clients in dir, as u.
+func (f *fixture) pytestCommand(u user, dir, file string, flags ...string) *exec.Cmd {
 	file, err := filepath.Abs(filepath.Join("testdata", file))
 	f.ok(err)
-	f.succeeds(f.command(f.newUser(as), dir+"/python/bin/python", "-m", "pytest", "-v", "--tb=short", "-p",
-		"no:cacheprovider", file))
+
+	args := []string{"-m", "pytest", "-v", "--tb=short", "-p", "no:cacheprovider", file}
+	return f.command(u, dir+"/python/bin/python", append(args, flags...)...)
 }
 
 // TestS3Tools runs aws-cli, boto3, Amazon's CRT client, rclone, DuckDB and pyarrow.
 func TestS3Tools(t *testing.T) { pytest(t, "test-s3", "test_s3.py", "alice") }
+
+// TestS3Tables runs deltalake and DuckDB on a mount with the default sync interval, while another
+// program writes to the bucket itself.
+func TestS3Tables(t *testing.T) {
+	dir := tools(t, "test-s3")
+	f := start(t, 1)
+	store := f.mountS3WithSync(dfs.SyncAuto)
+
+	cmd := f.pytestCommand(f.newUser("root"), dir, "test_tables.py", "--capture=no")
+	cmd.Env = append(cmd.Env, "STORE_ENDPOINT="+store.Endpoint, "STORE_COUNTS="+store.Endpoint+remotestore.CountsPath,
+		"STORE_ACCESS_KEY="+remotestore.AccessKey, "STORE_SECRET_KEY="+remotestore.SecretKey)
+	f.succeeds(cmd)
+}
 
 // TestS3SyncAfterBucket checks that rclone uploads nothing to the gateway that it has uploaded to
 // the bucket behind it, and the reverse, whether it compares times or checksums.

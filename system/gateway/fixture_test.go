@@ -118,7 +118,10 @@ func (f *fixture) newUser(name string) (u user) {
 }
 
 // mountS3 mounts a bucket of a real S3 server as the bucket "remote".
-func (f *fixture) mountS3() *remotestore.Store {
+func (f *fixture) mountS3() *remotestore.Store { return f.mountS3WithSync(time.Minute) }
+
+// mountS3WithSync is like mountS3 with another sync interval.
+func (f *fixture) mountS3WithSync(interval time.Duration) *remotestore.Store {
 	store, err := remotestore.Start(f.TempDir())
 	f.ok(err)
 	f.Cleanup(store.Close)
@@ -128,7 +131,7 @@ func (f *fixture) mountS3() *remotestore.Store {
 	f.ok(err)
 
 	f.ok(admin.For(f.root).Mount(f.ctx, admin.Mount{
-		Path: "/remote", URI: "s3://remote", Shared: true, SyncInterval: time.Minute, Options: map[string]string{
+		Path: "/remote", URI: "s3://remote", Shared: true, SyncInterval: interval, Options: map[string]string{
 			"endpoint": store.Endpoint, "access_key": remotestore.AccessKey, "secret_key": remotestore.SecretKey,
 			"path_style": "true", "region": remotestore.Region,
 		},
