@@ -177,8 +177,8 @@ test-race-short: $(BIN)/gotestsum ## Like test-race, for the master, the worker 
 	  $(RACE) -tags pebblegozstd,e2e -run "$$(.ci/concurrent $(CONCURRENT))" -skip '$(LONG_FUSE)' $(CONCURRENT:%=./%/...) || code=1; \
 	  ! grep -rh '' $(RACES) && exit $$code
 
-INTEGRATION := $(addprefix test-,python s3 programs minio snapshots ufs huggingface webhdfs rest web java spark trino security metrics \
-  csi chart packages vm pjdfstest peers broadcast savings)
+INTEGRATION := $(addprefix test-,python s3 programs minio snapshots checkpoint ufs huggingface webhdfs rest web java spark trino \
+  security metrics csi chart packages vm pjdfstest peers broadcast savings)
 
 test-integration: ## Run all suites below. Each installs what it can, and fails if something is missing.
 	$(MAKE) --keep-going $(INTEGRATION)
@@ -229,6 +229,11 @@ test-minio: ## Test the S3 driver against MinIO. Needs micromamba, or a server b
 test-snapshots: ## Read dataset snapshots of a changed MinIO bucket through every interface. Needs /dev/fuse, micromamba, Maven and Python.
 	$(INSTALL)/sdk $(BIN)/sdk snapshots
 	$(WITH_MINIO) FOREBAY_SDKS=$(BIN)/sdk $(SUITE) ./system/sdk -run TestDatasetSnapshots
+
+test-checkpoint: ## Save and load PyTorch's distributed checkpoints on two mounts of a bucket. Needs root and Python, and downloads 4 GB.
+	$(INSTALL)/debian fuse3
+	$(INSTALL)/torch $(BIN)/torch
+	FOREBAY_TORCH=$(BIN)/torch/bin/python $(SUITE) ./cmd/forebay -run TestDistributedCheckpoint
 
 test-ufs: ## Test each driver against a server: HDFS, Swift, MinIO, Azurite and fake-gcs-server. Needs root to install Swift.
 	$(INSTALL)/stores $(BIN)/stores
