@@ -19,6 +19,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -835,6 +836,13 @@ func testSupplanted(t *testing.T, f *testFS) {
 // testWarm checks that reopening an unchanged file needs no RPC and keeps the page cache, and that
 // another client's change is seen by the next open.
 func testWarm(t *testing.T, f *testFS) {
+	// With the default interval, only bulk work opens files without asking.
+	setInterval := func(d time.Duration) {
+		ok(t, admin.For(f.c).UpdateMount(context.Background(), "/", admin.MountUpdate{SyncInterval: &d}))
+	}
+	setInterval(time.Minute)
+	defer setInterval(dfs.SyncAuto)
+
 	noted := f.c.Stats().AccessesNoted // earlier tests may have reported accesses
 	made := f.create(t, "warm", 0)
 	f.write(made.Fh, 0, "old")

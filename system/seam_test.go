@@ -60,6 +60,7 @@ var exempt = map[string]string{
 	"fuse/internal/mountpoint":       "it examines real mounts",
 	"fuse/internal/passthrough":      "it registers real files with the kernel",
 	"fuse/internal/identity":         "it looks up this machine's users and processes",
+	"fuse/internal/descriptors":      "it reads the descriptors of real processes",
 	"fuse/internal/signals":          "it reads the signals of real processes",
 	"fuse/internal/interrupt":        "it watches the signals of real processes",
 	"system/gateway":                 "it serves HTTP with outside libraries, on top of the public client",

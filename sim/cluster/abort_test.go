@@ -2,13 +2,11 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/forebay/forebay/system/client"
-	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 )
 
@@ -36,30 +34,4 @@ func TestAbortIsRetried(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// TestKeepEmptyIsRetried checks that a new, empty file reaches the store although no master was
-// reachable when its mount closed it.
-func TestKeepEmptyIsRetried(t *testing.T) {
-	o := newOrderTest(t, 1, false)
-	var created *dfs.FileStatus
-	o.step("create", func(ctx context.Context) (err error) {
-		created, _, err = fuseclient.For(o.client).Create(ctx, "/m/empty", 0o644)
-		return err
-	})
-
-	o.c.CrashMaster(0)
-	o.step("close", func(ctx context.Context) error {
-		ctx, cancel := o.n.WithTimeout(ctx, time.Second)
-		defer cancel()
-
-		if fuseclient.For(o.client).KeepEmpty(ctx, created) == nil {
-			return errors.New("KeepEmpty succeeds without a master")
-		}
-		return nil
-	})
-
-	o.restart(0)
-	o.advance(time.Minute)
-	o.wantOrder("empty")
 }

@@ -156,14 +156,12 @@ func TestDirectoryRenameFollowsFiles(t *testing.T) {
 	}
 }
 
-// TestDirectoryRenameSkipsEmptyFiles checks that a queued, empty file delays no rename.
-func TestDirectoryRenameSkipsEmptyFiles(t *testing.T) {
+// TestDirectoryRenameWaitsForEmptyFiles checks that a directory appears with its queued, empty files.
+func TestDirectoryRenameWaitsForEmptyFiles(t *testing.T) {
 	o := newOrderTest(t, 1, false)
 	o.queue("a/empty", 0)
 	o.step("rename", func(ctx context.Context) error { return o.client.Rename(ctx, "/m/a", "/m/b") })
-	o.wantAbsent("a/empty")
-	o.advance(5 * time.Second)
-	o.wantOrder("b/empty")
+	o.wantOrder("a/empty", "b")
 }
 
 // TestFailingFileHoldsOnlyItsMarkers checks that a file that cannot be uploaded keeps its markers

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/workloads"
 )
@@ -244,6 +245,8 @@ func TestCopyBypassesClient(t *testing.T) {
 		}
 
 		copyTo("/copy")
+		s.check(admin.For(s.client).UpdateMount(ctx, "/", admin.MountUpdate{SyncInterval: new(time.Minute)}))
+		copyTo("/synced")
 		s.check(s.Store.On(s.node).Remove(ctx, "source"))
 		copyTo("/rescued")
 	})

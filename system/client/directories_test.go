@@ -5,8 +5,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -54,10 +56,10 @@ func (c *cluster) knowsAbsent(cl *client.Client, dir dfs.Path) bool {
 func TestAbsentNames(t *testing.T) { testenv.Virtual(t, testAbsentNames) }
 
 func testAbsentNames(t *testing.T) {
-	c := newCluster(t, 0)
+	c := newCachingCluster(t)
 	cl := c.asMount("root")
 	create := func(cl *client.Client, p dfs.Path) error {
-		_, err := cl.CreateEmpty(c.ctx, string(p), client.WithParents())
+		_, err := cl.CreateEmpty(c.ctx, string(p), client.WithParents(), writeBack)
 		return err
 	}
 	for name, tt := range map[string]struct {
@@ -119,7 +121,7 @@ func testAbsentNames(t *testing.T) {
 func TestAbsenceNeedsListing(t *testing.T) { testenv.Virtual(t, testAbsenceNeedsListing) }
 
 func testAbsenceNeedsListing(t *testing.T) {
-	c := newCluster(t, 0)
+	c := newCachingCluster(t)
 	cl := c.asMount("ann")
 	c.ok(c.client.Mkdir(c.ctx, "/blind", client.WithMode(0o711)))
 	c.ok(c.client.Mkdir(c.ctx, "/open"))
@@ -157,7 +159,7 @@ func TestConcurrentCreatesAreVisible(t *testing.T) {
 }
 
 func testConcurrentCreatesAreVisible(t *testing.T) {
-	c := newCluster(t, 0)
+	c := newCachingCluster(t)
 	c.ok(c.client.Mkdir(c.ctx, "/d"))
 
 	const makers, each = 4, 150
@@ -176,7 +178,7 @@ func testConcurrentCreatesAreVisible(t *testing.T) {
 					}
 				}
 
-				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n))); err != nil {
+				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n)), writeBack); err != nil {
 					t.Error(err)
 				}
 
@@ -236,4 +238,15 @@ func testSharedPages(t *testing.T) {
 			t.Errorf("change %d does not show in %q", i, before)
 		}
 	}
+}
+
+// writeBack lets CreateEmpty do without a worker.
+var writeBack = client.WithWriteType(dfs.WriteAsyncThrough)
+
+// newCachingCluster returns a cluster without workers, whose explicit sync interval lets clients
+// cache missing names.
+func newCachingCluster(t *testing.T) *cluster {
+	c := newCluster(t, 0)
+	c.ok(admin.For(c.client).UpdateMount(c.ctx, "/", admin.MountUpdate{SyncInterval: new(time.Minute)}))
+	return c
 }

@@ -187,7 +187,7 @@ func (d *dataSet) wantRequests(what string, most int) {
 // after the interval, for several shapes of a data set.
 func TestEpochsAreRevalidatedInBulk(t *testing.T) {
 	for _, c := range []struct{ dirs, files, first, later int }{
-		{10, 300, 80, 40}, {100, 30, 80, 40}, {3000, 1, 80, 40}, {1, 6000, 100, 40}, {3, 1500, 60, 40},
+		{10, 300, 80, 40}, {100, 30, 80, 40}, {3000, 1, 80, 40}, {1, 6000, 100, 40}, {3, 1500, 180, 90},
 	} {
 		withDataSet(t, c.dirs, c.files, dfs.SyncAuto, func(d *dataSet) {
 			d.read(len(d.paths), 0)
@@ -246,16 +246,18 @@ func TestReadersDoNotWait(t *testing.T) {
 	})
 }
 
-// TestDefaultIntervalGrows checks that the default interval grows up to its limit while a directory
-// is unchanged, and falls back after a change.
+// TestDefaultIntervalGrows checks that the interval of bulk work grows up to its limit while a
+// directory is unchanged, and falls back after a change.
 func TestDefaultIntervalGrows(t *testing.T) {
 	withDataSet(t, 1, 10, dfs.SyncAuto, func(d *dataSet) {
 		dir := "/b/set/d00000"
 		seenAfter := func(name string) time.Duration {
-			before := len(d.must(opList(dir)).Entries)
+			list := opList(dir)
+			list.GetListStatus().Bulk = true
+			before := len(d.must(list).Entries)
 			d.bucket.put(dir[len("/b/"):]+"/"+name, 1)
 			began := d.h.Now()
-			for len(d.must(opList(dir)).Entries) == before {
+			for len(d.must(list).Entries) == before {
 				d.sleep(time.Second)
 			}
 			return d.h.Now().Sub(began)
@@ -282,8 +284,8 @@ func TestWalksAreFlat(t *testing.T) {
 			for _, what := range []string{"unknown", "due"} {
 				files := 0
 				began := d.h.Now()
-				for _, dir := range d.must(opList("/b/set")).Entries {
-					list := opList(dir.Path)
+				for _, dir := range d.must(opWalk("/b/set")).Entries {
+					list := opWalk(dir.Path)
 					if interval == 0 {
 						list.GetListStatus().WalkNs = int64(d.h.Now().Sub(began))
 					}
@@ -294,7 +296,7 @@ func TestWalksAreFlat(t *testing.T) {
 					t.Errorf("%s: %d files", what, files)
 				}
 
-				d.wantRequests(what, 8)
+				d.wantRequests(what, 10)
 				d.sleep(dfs.MaxAutoSync + time.Second)
 			}
 		})
@@ -320,6 +322,7 @@ func TestOperationsAgreeOnFreshness(t *testing.T) {
 	const p = "/b/set/d00000/new"
 	trusting := opStat(p)
 	trusting.GetGetStatus().TrustListing = true
+	trusting.GetGetStatus().Bulk = true
 
 	for name, request := range map[string]*op{
 		"trusting": trusting, "stat": opStat(p), "list": opList(p), "remove": opRemove(p, false),

@@ -7,11 +7,19 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
 )
+
+// opWalk is opList for a client whose walks the leader may recognize.
+func opWalk(p string) *proto.Operation {
+	op := opList(p)
+	op.GetListStatus().Walker = 1
+	return op
+}
 
 // walk lists the tree at p in order, with a pause after each directory. It returns their number.
 func (d *dataSet) walk(p string, pause time.Duration) (dirs int) {
-	entries := d.must(opList(p)).Entries
+	entries := d.must(opWalk(p)).Entries
 	d.sleep(pause)
 	for _, e := range entries {
 		if e.Length == 0 {
@@ -42,10 +50,10 @@ func TestWalksAreListedAhead(t *testing.T) {
 // TestListingsAheadAreNotWasted checks clients that are slow, or that list only some directories.
 func TestListingsAheadAreNotWasted(t *testing.T) {
 	withDataSet(t, 60, 600, time.Minute, func(d *dataSet) {
-		d.must(opList("/b/set"))
+		d.must(opWalk("/b/set"))
 		d.bucket.requests()
 		for _, n := range []int{7, 30, 31, 3, 50, 20} {
-			d.must(opList(fmt.Sprintf("/b/set/d%05d", n)))
+			d.must(opWalk(fmt.Sprintf("/b/set/d%05d", n)))
 		}
 		d.sleep(2 * time.Minute)
 		d.wantRequests("six directories", 6)
@@ -57,12 +65,12 @@ func TestListingsAheadAreNotWasted(t *testing.T) {
 
 // TestReadsJoinListing checks that lookups send no requests while their directory is being listed.
 func TestReadsJoinListing(t *testing.T) {
-	withDataSet(t, 1, 20_000, dfs.SyncAuto, func(d *dataSet) {
-		d.must(opList("/b/set"))
+	withDataSet(t, 1, 20_000, time.Minute, func(d *dataSet) {
+		d.must(opWalk("/b/set"))
 		d.bucket.requests()
 		d.bucket.latency = 200 * time.Millisecond
 
-		answers := []host.Event{d.start(opList("/b/set/d00000"))}
+		answers := []host.Event{d.start(opWalk("/b/set/d00000"))}
 		for _, i := range d.rng.Perm(len(d.paths))[:30] {
 			d.sleep(100 * time.Millisecond)
 			answers = append(answers, d.start(opStat(d.paths[i])))

@@ -93,7 +93,7 @@ func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path, bulk b
 
 // Cached implements session.Cache.
 func (s *Cache) Cached(c *session.View, path dfs.Path) *dfs.FileStatus {
-	cached, _ := s.find(c, path, c.Bulk)
+	cached, _ := s.find(c, path, true)
 	return cached.StatusAt(path)
 }
 

@@ -31,13 +31,19 @@ func (o *StatOptions) SyncFields() (interval int64, override bool) {
 
 // Stat returns the status of path. It uses the metadata cache only if o is nil.
 func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
-	if c.usesCache(path, o) {
-		return c.Conn.Cache.Stat(ctx, c, path, c.Bulk)
+	if !c.usesCache(path, o) {
+		return c.getStatus(ctx, o, &pb.GetStatus{Path: string(path), Bulk: c.Bulk})
 	}
-	return c.getStatus(ctx, o, &pb.GetStatus{Path: string(path), Bulk: c.Bulk})
+
+	if !c.Bulk { // Only an open and a missing name must be current.
+		if s := c.Conn.Cache.Cached(c, path); s != nil {
+			return s, nil
+		}
+	}
+	return c.Conn.Cache.Stat(ctx, c, path, c.Bulk)
 }
 
-// StatCurrent is like Stat without options, but ignores c.Bulk.
+// StatCurrent is Stat for an open. It ignores c.Bulk.
 func (c *View) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
 	if c.usesCache(path, nil) {
 		return c.Conn.Cache.Stat(ctx, c, path, false)

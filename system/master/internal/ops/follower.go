@@ -150,7 +150,7 @@ func (f *Follower) queryOf(op *proto.Operation) (_ followerQuery, needed bool) {
 	var how freshness
 	if get := op.GetGetStatus(); get != nil {
 		path = get.Path
-		how = statusFreshness(get)
+		how = statusFreshness(get, true)
 	} else if list := op.GetListStatus(); list != nil && isFirstPage(list) {
 		path = list.Path
 		how = listFreshness(list)
@@ -258,14 +258,10 @@ func (x *Executor) AnswerQueries(queries []*proto.FreshnessQuery) []bool {
 	return fresh
 }
 
-// currentForFollower is view.currentQuery for a follower's read. A follower cannot wait for a sync,
-// so it serves only bulk work, and the status of a directory, which is neither opened nor listed.
+// currentForFollower is view.currentQuery for a follower's read, which thus serves only bulk work.
 func (x *Executor) currentForFollower(q metasync.Query) metasync.Query {
 	_ = x.State.View(func(r inodestore.Reader) error { // The function cannot fail.
-		n, _, _, _ := x.State.PeekLocked(q.Path)
-		if q.Children || n == nil || !n.IsDir() {
-			q = x.newView(r, nil).currentQuery(q, n, bulk.Reads, freshness{children: q.Children})
-		}
+		q = x.newView(r, nil).currentQuery(q, nil, bulk.Reads, freshness{children: q.Children})
 		return nil
 	})
 	return q

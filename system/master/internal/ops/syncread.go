@@ -44,10 +44,13 @@ type freshness struct {
 	maxAge       time.Duration  // see GetStatus.max_age_ns
 }
 
-func statusFreshness(op *proto.GetStatus) freshness {
+// statusFreshness returns the freshness of op. A follower cannot wait for a sync, so it answers a
+// plain stat of a known entry as it would for bulk work. Opens follow links or come from a cache.
+func statusFreshness(op *proto.GetStatus, atFollower bool) freshness {
+	plain := !op.Follow && !op.TrustListing && op.Range == 0
 	return freshness{
 		override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing,
-		bulk: op.Bulk, rangeID: op.Range, maxAge: time.Duration(op.MaxAgeNs),
+		bulk: op.Bulk || (atFollower && plain), rangeID: op.Range, maxAge: time.Duration(op.MaxAgeNs),
 	}
 }
 

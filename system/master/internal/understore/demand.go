@@ -204,6 +204,18 @@ func (d *demand) Add(q metasync.Query, mount *mounttable.Mount, flat bool) (_ *l
 	return running, false
 }
 
+// Count is like Add for a sync that no listing may replace. It pays for the listings of later bulk
+// work.
+func (d *demand) Count(q metasync.Query, mount *mounttable.Mount, flat bool) {
+	now := d.h.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	for _, c := range candidates(q, mount, flat) {
+		d.count(c, q, mount, now)
+	}
+}
+
 // pay reports whether the lookups of t, or those of its siblings, pay for a listing of target. If
 // so, it returns the expected size.
 func (d *demand) pay(target metasync.Target, t *targetDemand, q metasync.Query, now time.Time) (pages int, paid bool) {

@@ -1,0 +1,157 @@
+package bulk
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
+)
+
+// job uses names in a mount at /m, in which every directory has the same number of files.
+type job struct {
+	*Detector
+	files int64
+}
+
+func runJob(t *testing.T, name string, files int64, body func(*testing.T, job)) {
+	testenv.RunVirtual(t, name, func(t *testing.T) { body(t, job{New(host.NewReal()), files}) })
+}
+
+func (j job) use(kind Kind, format string, args ...any) Work {
+	time.Sleep(time.Millisecond)
+	tree := Tree{Root: "/m", Files: func(dfs.Path) (int64, bool) { return j.files, true }}
+	return j.Use(kind, dfs.Path(fmt.Sprintf(format, args...)), tree)
+}
+
+// epoch reads n files from the subdirectories of /m/data, and returns how many were checked.
+func (j job) epoch(n int) (checked int) {
+	for i := range n {
+		if j.use(Reads, "/m/data/%d/%d", i%50, i).ID == 0 {
+			checked++
+		}
+	}
+	return checked
+}
+
+func TestEpochs(t *testing.T) {
+	runJob(t, "only its first files are checked", 50_000, func(t *testing.T, j job) {
+		if checked := j.epoch(30_000); checked != minNames-1 {
+			t.Errorf("%d files were checked", checked)
+		}
+	})
+
+	runJob(t, "its neighbors and missing names are checked", 50_000, func(t *testing.T, j job) {
+		for i := range 100 {
+			j.epoch(100)
+			if j.use(Reads, "/m/run/shard%d", i%4).ID != 0 {
+				t.Fatal("a checkpoint is bulk work")
+			}
+			if j.use(NewNames, "/m/data/1/_SUCCESS").ID != 0 {
+				t.Fatal("a missing name is bulk work")
+			}
+		}
+	})
+
+	runJob(t, "a small tree is always checked", minFiles-1, func(t *testing.T, j job) {
+		if checked := j.epoch(1000); checked != 1000 {
+			t.Errorf("%d files were checked", checked)
+		}
+	})
+
+	runJob(t, "a directory that has changed is checked for a while", 50_000, func(t *testing.T, j job) {
+		j.epoch(100)
+		j.Changed(Reads, "/m/data/7")
+		if checked := j.epoch(1000); checked != 1000/50 {
+			t.Errorf("%d files were checked", checked)
+		}
+
+		j.epoch(int(settleTime / time.Millisecond))
+		if checked := j.epoch(1000); checked != 0 {
+			t.Errorf("later, %d files were checked", checked)
+		}
+	})
+
+	runJob(t, "it ends without proof", 50_000, func(t *testing.T, j job) {
+		j.epoch(100)
+		for range proofLifetime / (pause / 2) {
+			time.Sleep(pause / 2)
+			j.use(Reads, "/m/data/1/polled")
+		}
+		if j.use(Reads, "/m/data/2/2").ID != 0 {
+			t.Error("one polled file has kept the work alive")
+		}
+	})
+
+	runJob(t, "an ancestor that qualified by chance gives way", 50_000, func(t *testing.T, j job) {
+		for i := range minNames {
+			j.use(Reads, "/m/config%d", i)
+		}
+		j.epoch(2 * maxUses)
+		if j.use(Reads, "/m/run/shard").ID != 0 {
+			t.Error("the epoch has kept the root in bulk work")
+		}
+	})
+}
+
+func TestPauses(t *testing.T) {
+	runJob(t, "the next name is checked", 50_000, func(t *testing.T, j job) {
+		j.epoch(100)
+		time.Sleep(pause)
+		for range 2 { // A mount looks it up, and then opens it.
+			if j.use(Reads, "/m/data/1/first").ID != 0 {
+				t.Error("it is bulk work")
+			}
+		}
+		if work := j.use(Reads, "/m/data/1/second"); work.ID == 0 || !work.Since.IsZero() {
+			t.Errorf("the work goes on as %+v", work)
+		}
+	})
+
+	runJob(t, "a small tree is listed again", smallTreeFiles, func(t *testing.T, j job) {
+		j.epoch(100)
+		before := j.use(Reads, "/m/data/1/1")
+		time.Sleep(pause)
+		resumed := time.Now()
+		j.use(Reads, "/m/data/1/first")
+		if work := j.use(Reads, "/m/data/1/second"); work.ID == before.ID || work.Since.Before(resumed) {
+			t.Errorf("the work goes on as %+v", work)
+		}
+	})
+
+	runJob(t, "neither a lease nor a slow store is one", 50_000, func(t *testing.T, j job) {
+		j.epoch(minNames)
+		j.Leased("/m/data/1/1", "/m")
+		time.Sleep(leaseTime)
+		if j.use(Reads, "/m/data/1/a").ID == 0 {
+			t.Error("a lease is a pause")
+		}
+
+		time.Sleep(5 * pause)
+		j.Continue(Reads, "/m/data/1/a")
+		if j.use(Reads, "/m/data/1/b").ID == 0 {
+			t.Error("a sync is a pause")
+		}
+	})
+}
+
+// TestNewTrees checks that a narrow tree is bulk work only if the job has made it.
+func TestNewTrees(t *testing.T) {
+	for _, created := range []bool{false, true} {
+		runJob(t, fmt.Sprint(created), 0, func(t *testing.T, j job) {
+			if created {
+				j.Created("/m/x")
+			}
+
+			var work Work
+			for i := range 64 {
+				work = j.use(NewNames, "/m/x/%d/%d/%d/%d", i/32, i/8, i/2, i)
+			}
+			if (work.ID != 0) != created {
+				t.Errorf("the last name belongs to %+v", work)
+			}
+		})
+	}
+}
