@@ -240,7 +240,8 @@ func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, lat
 	errs := make([]error, len(files))
 	g := host.NewGroup(t.h, t.files)
 	for i, s := range files {
-		if g.Go(ctx, "job-file", func() error { now[i], errs[i] = t.c.Stat(ctx, string(s.Path)); return nil }) != nil {
+		look := func() error { now[i], errs[i] = t.c.Stat(ctx, string(s.Path), client.AsBulkWork()); return nil }
+		if g.Go(ctx, "job-file", look) != nil {
 			break // ctx has ended.
 		}
 	}

@@ -203,10 +203,12 @@ func (t *attempt) statOptions() []client.StatOption {
 	if kind := t.job.Spec.Kind; kind == job.Consistency || kind == job.Remove || needsOnlyKnownFiles(kind) {
 		return []client.StatOption{noSync()} // See syncsWhileListing.
 	}
+
+	// The job's listing has synced the task's directories.
 	if slices.ContainsFunc(t.policies, job.NeedsAccessTime) {
-		return []client.StatOption{client.WithAccess()}
+		return []client.StatOption{client.AsBulkWork(), client.WithAccess()}
 	}
-	return nil
+	return []client.StatOption{client.AsBulkWork()}
 }
 
 // each calls visit for the files that the task names or, if it names none, for the entries that are
@@ -228,7 +230,7 @@ func (t *attempt) each(ctx context.Context, visit func(*dfs.FileStatus) error) e
 		if k := t.job.Spec.Kind; k == job.Load || k == job.Replicate {
 			// Fetch block locations with the listing, so that workers need not be queried about
 			// files that are not cached.
-			w.opts = []client.StatOption{client.WithLocations()}
+			w.opts = []client.StatOption{client.AsBulkWork(), client.WithLocations()}
 		}
 		return w.run(dfs.Path(t.task.Range.After))
 	}

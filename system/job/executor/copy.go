@@ -48,7 +48,7 @@ func (t *attempt) copyChanged(ctx context.Context, s *dfs.FileStatus, force bool
 	target := job.TargetOf(t.job.Spec, s.Path)
 	// No sync is needed, because the job's listing task has already synced the destination
 	// directory.
-	var look []client.StatOption
+	look := []client.StatOption{client.AsBulkWork()}
 	if t.job.Spec.Kind == job.Move {
 		// A move removes the source, so sync the target's metadata to be sure that the under store
 		// still has the copy.
