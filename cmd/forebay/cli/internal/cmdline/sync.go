@@ -10,7 +10,7 @@ import (
 
 // SyncUsage is the help text of --sync.
 const SyncUsage = "see changes in the under store within this `interval`: a duration, 0s for every access, " +
-	"never, or auto, which is 1m and grows to 10m for a directory that stays unchanged"
+	"never, or auto, which checks every open and listing, except in bulk work such as an epoch"
 
 // SyncFlag is a sync interval as a flag value.
 type SyncFlag time.Duration
