@@ -64,8 +64,7 @@ func (d *dirHandle) Code(c *recovery.Codec) {
 	}
 }
 
-// OpenDir implements fuse.RawFileSystem. Other errors of the listing than ESTALE are reported by the
-// first read.
+// OpenDir implements fuse.RawFileSystem.
 func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.Status {
 	n := fs.Inodes.Get(in.NodeId)
 	if n == nil {
@@ -90,7 +89,7 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 		if err == nil {
 			d.pending, err = d.take()
 		}
-		if dfs.IsKind(err, dfs.Stale) {
+		if err != nil {
 			return fs.Errno(err)
 		}
 	}

@@ -284,7 +284,7 @@ func (fs *FS) Enter(
 	}
 
 	timeout := fs.TTL
-	if leased > timeout {
+	if leased > timeout && !fs.mayBePolled(c, e, n, s) {
 		timeout = max(timeout, fs.Leases.Timeout(c, n, s))
 	}
 
@@ -299,6 +299,13 @@ func (fs *FS) Enter(
 		out.SetAttrTimeout(timeout)
 	}
 	return n, s
+}
+
+// mayBePolled reports whether a program may be waiting, with stat(2), for another machine to change
+// or remove the file s, as it does for a lock file. It has then named the file outside bulk work, and
+// not read it. For other files, a short timeout would cost each open a second request to the store.
+func (fs *FS) mayBePolled(c *client.Client, e inode.Entry, n *inode.Node, s *dfs.FileStatus) bool {
+	return fs.caching.Revalidate && !e.Listed && !n.Has(inode.Read) && !fuseclient.For(c).IsCurrent(s.Path)
 }
 
 // Forget implements fuse.RawFileSystem.

@@ -36,6 +36,9 @@ func (c *Client) Lease(status *dfs.FileStatus, limit time.Duration) (dfs.Compact
 	return c.cache.Lease(c.view, status, limit)
 }
 
+// IsCurrent reports whether the metadata cache would answer StatCurrent for path.
+func (c *Client) IsCurrent(path dfs.Path) bool { return c.cache.IsCurrent(c.view, path) }
+
 // GrantRemaining returns the time left on the grant behind status, an entry of a dataset
 // snapshot, or 0. A master's refusal ends the grant sooner.
 func (c *Client) GrantRemaining(status *dfs.FileStatus) time.Duration {

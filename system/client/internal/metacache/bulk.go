@@ -3,6 +3,7 @@ package metacache
 import (
 	"time"
 
+	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	pb "github.com/forebay/forebay/system/proto"
 )
@@ -27,6 +28,16 @@ func (h hit) isCurrent(now time.Time) bool {
 		return true
 	}
 	return h.entry.status.Status().Persist != dfs.Persisted
+}
+
+// IsCurrent implements fuseclient.Client.IsCurrent.
+func (s *Cache) IsCurrent(c *session.View, path dfs.Path) bool {
+	now := s.c.Host.Now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	h := s.lookUpLocked(c.ReadCaller, path, now)
+	return h.remaining > 0 && h.isCurrent(now)
 }
 
 // joinBulkWorkLocked applies what the lease of q says about bulk work in the directory d.

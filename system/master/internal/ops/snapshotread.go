@@ -282,7 +282,7 @@ func listSnapshots(v *view, op *proto.ListSnapshots) (*proto.Result, error) {
 	}
 
 	if _, err := namespace.Directory(v.reader, v.req, p, perm, opListSnapshots); err != nil {
-		v.checkFreshness(p, nil, err, freshness{})
+		v.checkFreshness(p, nil, err, freshness{bulk: true})
 		return nil, err
 	}
 

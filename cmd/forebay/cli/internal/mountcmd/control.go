@@ -104,7 +104,7 @@ func (d *daemon) storeRefusal(ctx context.Context, c *client.Client, root dfs.Pa
 		return ""
 	}
 
-	_, err = c.Stat(ctx, string(root.Join(ufs.TempPrefix+"status")), client.WithSyncInterval(0))
+	_, err = c.Stat(ctx, string(root.Join(".forebay-probe")), client.WithSyncInterval(0))
 	if err == nil || ctx.Err() != nil || dfs.IsKind(err, dfs.NotFound) || ufs.IsOutage(err) {
 		return ""
 	}
