@@ -84,10 +84,7 @@ func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.
 	generation := fs.Inodes.Generation()
 
 	if fileType := in.Mode & syscall.S_IFMT; fileType == syscall.S_IFREG {
-		s, err = c.CreateEmpty(context.Background(), string(path), client.WithMode(in.Mode&0o7777))
-		if err != nil {
-			s, err = alreadyCreated(c, &in.InHeader, path, err, isEmptyFile(in.Mode))
-		}
+		s, err = createEmpty(c, &in.InHeader, path, in.Mode)
 	} else {
 		special := metadata.FormatSpecial(fileType, uint64(in.Rdev))
 		err = fuseclient.For(c).Special(context.Background(), path, special, client.WithMode(in.Mode&0o7777))
@@ -96,6 +93,28 @@ func (fs *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.
 		})
 	}
 	return fs.replyCreated(&in.InHeader, name, s, generation, err, out)
+}
+
+// createEmpty creates and stores an empty file. Unlike client.Client.CreateEmpty, it leaves a
+// complete file if the daemon crashes in between, which the resent request then stores.
+func createEmpty(c *client.Client, request *fuse.InHeader, path dfs.Path, mode uint32) (*dfs.FileStatus, error) {
+	ctx := context.Background()
+	s, w, err := fuseclient.For(c).Create(ctx, path, mode&0o7777)
+	if err != nil {
+		s, err = alreadyCreated(c, request, path, err, isEmptyFile(mode))
+		if err != nil || s.Persist == dfs.Persisted {
+			return s, err
+		}
+		w, err = c.Create(ctx, string(path), client.WithIfVersion(s.File()))
+	}
+
+	if err == nil {
+		_, err = claimName(c, s, w)
+	}
+	if err != nil && !dfs.IsKind(err, dfs.Stale) { // With Stale, the crashed daemon's write has ended.
+		return nil, err
+	}
+	return c.Stat(ctx, string(path))
 }
 
 // Symlink implements fuse.RawFileSystem.
