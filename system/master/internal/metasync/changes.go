@@ -1,6 +1,8 @@
 package metasync
 
 import (
+	"time"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -16,11 +18,29 @@ import (
 // of clients. See Syncer.OnChange for onlyAdded.
 func (s *Syncer) NoteChange(dir dfs.Path, onlyAdded bool) {
 	s.reportChange(dir, onlyAdded)
-	if mount, _ := s.m.Mounts().Resolve(dir); mount == nil || mount.SyncInterval != dfs.SyncAuto {
+	s.outdate(dir, s.h.Now())
+}
+
+// modTimeError is how far a store's modification times may be behind the leader's clock.
+const modTimeError = 15 * time.Second
+
+// noteFirstSight records that a sync has found e in dir, which has never been listed completely.
+// Only its modification time shows whether it is newer than what is known about the other entries.
+func (s *Syncer) noteFirstSight(dir dfs.Path, e ufs.Entry) {
+	now := s.h.Now()
+	if age := max(now.Sub(e.ModTime), modTimeError) - modTimeError; age < dfs.MaxAutoSync && !e.Dir {
+		s.outdate(dir, now.Add(-age))
+	}
+}
+
+// outdate makes the entries of dir due whose syncs began before the given time, if the sync
+// interval is dfs.SyncAuto.
+func (s *Syncer) outdate(dir dfs.Path, before time.Time) {
+	mount, _ := s.m.Mounts().Resolve(dir)
+	if mount == nil || mount.SyncInterval != dfs.SyncAuto || !s.markOutdated(dir, before) {
 		return
 	}
 
-	s.markOutdated(dir)
 	if n, _, _, _ := s.m.Peek(dir); n != nil {
 		s.m.RecallEntries(n.ID)
 	}
@@ -54,6 +74,8 @@ func (j *join) noteChanges() {
 		if contradicts(d.Known, j.dir, d.Entry, d.Gone) {
 			changed = true
 			onlyAdded = onlyAdded && d.Known == nil
+		} else if j.part != nil && d.Known == nil && !d.Gone {
+			j.s.noteFirstSight(j.sync.Dir, d.Entry)
 		}
 	}
 

@@ -307,6 +307,8 @@ func (s *Syncer) syncLocked(
 
 	if contradicts(n, parent, entry, gone) {
 		s.NoteChange(p.Parent(), n == nil)
+	} else if n == nil {
+		s.noteFirstSight(p.Parent(), entry)
 	}
 
 	entry.Name = p.Name()

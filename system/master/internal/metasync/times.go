@@ -286,16 +286,21 @@ func (t *Times) markChanged(dir dfs.Path) {
 	}
 }
 
-// markOutdated makes all entries of dir due.
-func (t *Times) markOutdated(dir dfs.Path) {
-	now := t.h.Now()
+// markOutdated makes the entries of dir due whose syncs began before the given time. It returns
+// false if an earlier call has covered more.
+func (t *Times) markOutdated(dir dfs.Path, before time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	target := Target{dir, Children}
 	l := t.listings.Get(target)
-	l.outdated = now
+	if before.Before(l.outdated) && !l.outdated.After(t.h.Now()) { // The clock may have been set back.
+		return false
+	}
+
+	l.outdated = before
 	t.listings.Put(target, l)
+	return true
 }
 
 // MarkMoved records that a directory is about to be moved to p, so that no earlier sync at or above
