@@ -33,10 +33,15 @@ func epoch(ctx context.Context, u *user.User) error {
 		}
 	}
 
+	var opts []client.StatOption
+	if u.Run.Settings.Master.Root.Sync == "auto" { // The data set is too small to count as bulk work.
+		opts = append(opts, client.AsBulkWork())
+	}
+
 	set.Epochs++
 	for _, i := range u.Rand.Perm(epochFiles) {
 		began := u.Run.World.Sched.Elapsed()
-		s, err := u.Client.Stat(ctx, string(set.Path(i)))
+		s, err := u.Client.Stat(ctx, string(set.Path(i)), opts...)
 		if err != nil {
 			return err
 		}

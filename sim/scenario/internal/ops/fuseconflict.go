@@ -28,6 +28,8 @@ type conflict struct {
 	name  string
 	data  []byte // what the process writes
 	began time.Duration
+	// existed means that writeAround has opened a file that was there, and not created one.
+	existed bool
 }
 
 func (p *process) conflict(ctx context.Context) error {
@@ -59,7 +61,8 @@ func (c *conflict) mayHaveFlushed() bool {
 // writeAround writes the file with O_TRUNC, and calls meanwhile between two writes. own is the
 // result of the second write and the close. err is that of the steps before.
 func (c *conflict) writeAround(mayExist bool, meanwhile func() error) (own, err error) {
-	if mayExist && c.Rand.IntN(2) == 0 {
+	c.existed = mayExist && c.Rand.IntN(2) == 0
+	if c.existed {
 		if err := c.writeFile(c.name, c.randomBytes(patchBytes)); err != nil {
 			return nil, err
 		}
@@ -128,7 +131,8 @@ func (c *conflict) replaced(context.Context) error {
 	return err
 }
 
-// rewritten has the rival rewrite the file with O_TRUNC. The two contents must not mix.
+// rewritten has the rival rewrite the file with O_TRUNC. The two contents must not mix. A new
+// file replaces the rival's, and the rewrite of an old one fails.
 func (c *conflict) rewritten(context.Context) error {
 	theirs := c.randomBytes(patchBytes + c.Rand.IntN(2*len(c.data)))
 	own, err := c.writeAround(true, func() error { return c.rival.writeFile(c.name, theirs) })
@@ -136,12 +140,17 @@ func (c *conflict) rewritten(context.Context) error {
 		return ignoreReplaced(err)
 	}
 
+	if !c.existed {
+		return c.mustReplace(own, theirs)
+	}
+
 	c.mustFail(own, "rewritten")
 	c.allow(c.name, theirs)
 	return nil
 }
 
-// createdOutside has another program store an object where the new file belongs.
+// createdOutside has another program store an object where the new file belongs. The file was
+// created without O_EXCL, so it replaces that object.
 func (c *conflict) createdOutside(context.Context) error {
 	if c.fuse.WriteType != dfs.WriteCacheThrough {
 		return nil
@@ -149,11 +158,21 @@ func (c *conflict) createdOutside(context.Context) error {
 
 	theirs := c.newContent()
 	own, err := c.writeAround(false, func() error { return c.putOutside(c.name, theirs) })
-	if err == nil && !c.mayHaveFlushed() {
-		c.mustFail(own, "created by another program")
-		c.allow(c.name, theirs.Bytes())
+	if err != nil || c.mayHaveFlushed() {
+		return err
 	}
-	return err
+	return c.mustReplace(own, theirs.Bytes())
+}
+
+// mustReplace expects the process's content in place of theirs, unless own is an error, which it
+// returns.
+func (c *conflict) mustReplace(own error, theirs []byte) error {
+	if own == nil {
+		c.allow(c.name, c.data)
+	} else {
+		c.allow(c.name, c.data, theirs)
+	}
+	return own
 }
 
 func (c *conflict) mustFail(own error, how string) {

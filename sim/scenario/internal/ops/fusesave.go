@@ -5,6 +5,7 @@ import (
 	"context"
 	"syscall"
 
+	"github.com/forebay/forebay/sim/oracle"
 	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -32,8 +33,9 @@ func (p *process) save(ctx context.Context) (err error) {
 		}
 	}
 
-	if sequential && p.Run.Faults.Injected == 0 && l.isStored() {
-		p.Run.Violations.Report("whole-files", "%s has not closed %s, but the under store has it", p, l.name)
+	// O_EXCL may have claimed the name with an empty object.
+	if sequential && p.Run.Faults.Injected == 0 && l.storedLength() > 0 {
+		p.Run.Violations.Report("whole-files", "%s has not closed %s, but the under store has its bytes", p, l.name)
 	}
 
 	if err == nil && p.Rand.IntN(4) == 0 {
@@ -46,7 +48,7 @@ func (p *process) save(ctx context.Context) (err error) {
 		return err
 	}
 
-	if size > 0 && p.fuse.WriteType == dfs.WriteCacheThrough && !l.isStored() {
+	if p.fuse.WriteType == dfs.WriteCacheThrough && l.storedLength() != int64(len(l.want)) {
 		p.Run.Violations.Report("whole-files", "%s has closed %s, but the under store lacks it", p, l.name)
 	}
 	got, err := p.Client.ReadFile(ctx, string(state.FUSERoot.Join(l.name)))
@@ -84,8 +86,11 @@ func (l *localFile) writeAt(offset, count int) error {
 	return nil
 }
 
-// isStored reports whether the under store has any version of the file.
-func (l *localFile) isStored() bool {
-	_, err := l.Run.Cluster.Store.Peek(state.StorePath(state.FUSERoot.Join(l.name)))
-	return err == nil
+// storedLength returns the length of the file in the under store, or oracle.Missing.
+func (l *localFile) storedLength() int64 {
+	e, err := l.Run.Cluster.Store.Peek(state.StorePath(state.FUSERoot.Join(l.name)))
+	if err != nil {
+		return oracle.Missing
+	}
+	return e.Size
 }
