@@ -31,6 +31,7 @@
 //	Replicas          durability          an acknowledged write has all its replicas
 //	Pins              durability          pinned pages are not evicted
 //	Foreign           durability          other programs' under-store entries stay intact
+//	Freshness         close-to-open       a call sees what another program has stored before it
 //	OutputOrder       durability          a job's marker or directory never precedes its files
 //	StoreConsistency  durability          the namespace and the under store agree
 //	Convergence       durability          jobs finish and lost replicas are restored
