@@ -16,6 +16,7 @@ const KindCrashDaemon = "crash-daemon"
 var FUSEOperations = []string{
 	"fuse-read", "fuse-replace", "fuse-stale", "fuse-append", "fuse-follow", "fuse-patch", "fuse-lock", "fuse-local",
 	"fuse-save", "fuse-tree", "fuse-unsent", "fuse-disk", "fuse-ranges", "fuse-expire", "fuse-conflict",
+	"fuse-external",
 }
 
 // FUSE configures the FUSE mounts, which exist once an operation has used them.

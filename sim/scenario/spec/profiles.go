@@ -49,7 +49,7 @@ var leaderFaults = []string{
 var profiles = slices.Concat(
 	commonProfiles, []Profile{fuseProfile, permissionsProfile, jobsProfile, jobsProfile},
 	commonProfiles, []Profile{snapshotsProfile, permissionsProfile, peersProfile, leasesProfile},
-	[]Profile{fuseProfile, jobsProfile, jobsProfile, jobsProfile},
+	[]Profile{fuseProfile, jobsProfile, jobsProfile, jobsProfile, freshnessProfile},
 )
 
 var commonProfiles = []Profile{
@@ -380,4 +380,24 @@ var leasesProfile = Profile{
 	},
 	buggify:            []string{"counts as busy"},
 	buggifyProbability: 0.1,
+}
+
+// freshnessProfile has another program change stores whose sync interval is "auto".
+var freshnessProfile = Profile{
+	name:           "freshness",
+	operations:     []string{"external-checkpoint", "external-epoch"},
+	moreOperations: []string{"fuse-external"},
+	oneOf: []string{
+		KindKillLeader, KindCutLeader, KindDelayReplies, "cut-client", KindOutage, KindBrownout, KindStallStore,
+	},
+	moreFaults: append([]string{"isolate-client", "restart-worker", KindCrashDaemon, "clock-jump"}, leaderFaults...),
+	configure: func(s *Scenario, rng *rand.Rand) {
+		s.Workers, s.Clients = 1+rng.IntN(2), 2+rng.IntN(2)
+		s.MetadataCache = rng.IntN(2) == 0
+		s.FUSE.Leases = rng.IntN(2) == 0
+		if s.Mix["fuse-external"] > 0 {
+			s.Mix["fuse-external"] += 20
+		}
+	},
+	calmOdds: 6,
 }

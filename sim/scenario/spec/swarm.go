@@ -184,7 +184,7 @@ var LongOperations = append([]string{
 	"external-change", "external-symlink", "walk", "import", "quota", "cache-advice", "activity", "epoch",
 	"external-walk", "read-shuffled",
 	"atomic-write", "await-store", "external-overwrite", "share", "symlinks", "compaction", "migrate", "commit-output",
-	"read-changing", "pin-cached", "external-rival",
+	"read-changing", "pin-cached", "external-rival", "external-checkpoint", "external-epoch",
 }, FUSEOperations...)
 
 // swarmLongOperations enables a random subset of LongOperations and, in half of the cases, the

@@ -176,6 +176,6 @@ func OperationNames() []string {
 		"external-overwrite",
 		"share", "tenants", "symlinks", "compaction", "snapshot", "broadcast", "migrate", "policy", "commit-output",
 		"shared-names", "tree", "pipeline", "overlapping-writes", "read-changing", "pin-cached",
-		"external-rival", "abort-write",
+		"external-rival", "abort-write", "external-checkpoint", "external-epoch",
 	}, FUSEOperations...)
 }

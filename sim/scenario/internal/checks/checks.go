@@ -295,6 +295,7 @@ var leaveCachedBlocks = []string{
 	"share", "external-walk", "read-shuffled",
 	"compaction", "broadcast", "commit-output",
 	"tenants", "symlinks", "snapshot", "tree", "overlapping-writes", "read-changing", "external-rival", "abort-write",
+	"external-checkpoint", "external-epoch",
 }
 
 // mustBeDropped reports whether it is a violation for a worker to still hold f. Pinned and

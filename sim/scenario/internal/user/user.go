@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/sim/random"
 	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/sim/store"
 	"github.com/forebay/forebay/sim/trace"
 	"github.com/forebay/forebay/sim/world"
 	"github.com/forebay/forebay/system/client"
@@ -48,6 +49,8 @@ type User struct {
 	Seq     int // counter for unique names and write numbers
 	Pins    []PinnedFile
 	DataSet *DataSet // nil until the first epoch
+	// ForeignStores holds the stores that the user has mounted to watch them, by parent directory.
+	ForeignStores map[dfs.Path]*ForeignStore
 
 	streams random.Streams
 	turns   []turn // nil until the first call of NextOperation
@@ -97,6 +100,7 @@ func New(r *state.State, id int, node *world.Node) *User {
 	return &User{
 		Run: r, ID: id, Node: node, Rand: rng, Group: &spec.ClientGroup{},
 		Tree: oracle.Tree{Log: r.Violations, Client: id}, streams: random.Streams{Seed: rng.Uint64()},
+		ForeignStores: map[dfs.Path]*ForeignStore{},
 	}
 }
 
@@ -282,6 +286,15 @@ type DataSet struct {
 
 // Path returns the path of file i.
 func (d *DataSet) Path(i int) dfs.Path { return d.Dir.Join(fmt.Sprintf("f%02d", i)) }
+
+// ForeignStore is an under store that only another program changes, and that one user reads.
+type ForeignStore struct {
+	Store        *store.Store
+	Path         dfs.Path // where it is mounted
+	History      oracle.Freshness
+	ShardFiles   int     // the files in each directory of its data set
+	DataRequests *uint64 // to the store, for paths in the data set
+}
 
 // PinnedFile is a file that was pinned before any of it was cached, and then read.
 type PinnedFile struct {
