@@ -371,10 +371,24 @@ func (s *Syncer) syncChildren(ctx context.Context, dir dfs.Path) error {
 	t := &treeSync{
 		s: s, mountID: mount.ID, store: store, root: dir, rel: rel, shallow: true, progress: &Progress{path: dir},
 	}
-	if err := t.run(ctx, true); !isAbsent(err) {
-		return dfs.Wrap(err, "list the under store", string(dir))
+	return t.runOnDirectory(ctx, true)
+}
+
+// runOnDirectory is like run, and also syncs a root that the under store no longer has. If that
+// finds the root again, it repeats the listing, because the known entries are from before.
+func (t *treeSync) runOnDirectory(ctx context.Context, lock bool) error {
+	for range maxOutdated {
+		if err := t.run(ctx, lock); !isAbsent(err) {
+			return dfs.Wrap(err, "list the under store", string(t.root))
+		}
+		if err := t.s.listingIsGone(ctx, t.root); err != nil {
+			return err
+		}
+		if n, _, _, _ := t.s.m.Peek(t.root); n == nil || !n.IsDir() || n.Persist != dfs.Persisted {
+			break
+		}
 	}
-	return s.listingIsGone(ctx, dir)
+	return nil
 }
 
 // listingIsGone handles a directory that its under store no longer has.

@@ -48,14 +48,11 @@ func (s *Syncer) syncPart(ctx context.Context, dir dfs.Path, part Part) (until s
 		t.cursor = part.After
 	}
 
-	switch err := t.run(ctx, false); {
-	case errors.Is(err, errPaused):
+	err = t.runOnDirectory(ctx, false)
+	if errors.Is(err, errPaused) {
 		return t.cursor, nil
-	case isAbsent(err):
-		return "", s.listingIsGone(ctx, dir)
-	default:
-		return "", dfs.Wrap(err, "list the under store", string(dir))
 	}
+	return "", err
 }
 
 // prefix returns the Prefix of p, which may be nil.
