@@ -19,6 +19,7 @@ import (
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/ufs/ufstest/s3fake"
@@ -68,6 +69,24 @@ func (f *bucketFixture) holdUpload(t *testing.T, key string) (arrived <-chan str
 	release = sync.OnceFunc(func() { close(released) })
 	t.Cleanup(release)
 	return first, release
+}
+
+// createInBulk creates files with O_EXCL in a new directory until that counts as bulk work. It
+// returns the first one that has no object after its open, and its key.
+func (f *bucketFixture) createInBulk(t *testing.T, dir string) (*os.File, string) {
+	t.Helper()
+	ok(t, os.Mkdir(f.one.point+"/s3/"+dir, 0o755))
+	for i := range 1000 {
+		key := fmt.Sprint(dir, "/", i)
+		file := openRW(t, f.one.point+"/s3/"+key, os.O_CREATE|os.O_EXCL)
+		if _, claimed := f.Get(key); !claimed {
+			return file, key
+		}
+		ok(t, file.Close())
+	}
+
+	t.Fatal("every open has written an object")
+	return nil, ""
 }
 
 func (f *bucketFixture) checkObject(t *testing.T, key string, want []byte) {
@@ -149,15 +168,15 @@ func TestSmallFilesCostOneRequest(t *testing.T) {
 	}
 
 	f.checkObject(t, "499", []byte("content"))
-	file := openRW(t, f.one.point+"/s3/taken", os.O_CREATE|os.O_EXCL)
-	f.Put("taken", "another program's")
+	file, taken := f.createInBulk(t, "more")
+	f.Put(taken, "another program's")
 	writeString(t, file, "ours")
 	if err := file.Close(); err == nil {
 		t.Error("close succeeded although another program has created the object")
 	}
 
-	f.checkObject(t, "taken", []byte("another program's"))
-	checkContent(t, f.two.point+"/s3/taken", "another program's")
+	f.checkObject(t, taken, []byte("another program's"))
+	checkContent(t, f.two.point+"/s3/"+taken, "another program's")
 }
 
 // TestBurstInUnpersistedDirectory checks that the leader does not ask the store about each new file
@@ -167,7 +186,7 @@ func TestBurstInUnpersistedDirectory(t *testing.T) {
 	cacheOnly := client.WithWriteType(dfs.WriteMustCache)
 	ok(t, f.c.Mkdir(t.Context(), "/s3/scratch", cacheOnly))
 
-	const files = 200
+	const files = 1000
 	before := len(f.Requests())
 	for i := range files {
 		ok(t, f.c.WriteFile(t.Context(), fmt.Sprint("/s3/scratch/", i), nil, cacheOnly))
@@ -324,13 +343,13 @@ func TestStatfs(t *testing.T) {
 // that another program has created in its place.
 func TestStreamedFileKeepsForeignObject(t *testing.T) {
 	f := newBucketFixture(t, Options{})
-	file := openRW(t, f.one.point+"/s3/taken", os.O_CREATE|os.O_EXCL)
-	f.Put("taken", "another program's")
+	file, taken := f.createInBulk(t, "dir")
+	f.Put(taken, "another program's")
 	writeAt(t, file, randomBytes(5, 20*mib), 0)
 	if err := file.Close(); err == nil {
 		t.Error("close succeeded although another program has created the object")
 	}
-	f.checkObject(t, "taken", []byte("another program's"))
+	f.checkObject(t, taken, []byte("another program's"))
 }
 
 // TestRevokedWriteReplacesNothing checks that the first upload of a file, if it ends after the file
@@ -338,8 +357,10 @@ func TestStreamedFileKeepsForeignObject(t *testing.T) {
 func TestRevokedWriteReplacesNothing(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	arrived, release := f.holdUpload(t, "a")
-	empty, err := f.c.CreateEmpty(t.Context(), "/s3/a")
+	empty, opened, err := fuseclient.For(f.c).Create(t.Context(), "/s3/a", 0o644)
 	ok(t, err)
+	defer opened.Abort()
+
 	written := make(chan error)
 	go func() {
 		written <- f.c.WriteFile(t.Context(), "/s3/a", randomBytes(1, 17*mib), client.WithIfVersion(empty.File()))

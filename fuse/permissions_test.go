@@ -132,7 +132,9 @@ func TestTimesAreClamped(t *testing.T) {
 				err = errors.Join(err, f.Sync())
 			}
 			ok(t, err, unix.UtimesNano(path, []unix.Timespec{{Sec: seconds}, {Sec: seconds}}), f.Close())
-			if s, err := c.Stat(t.Context(), "/f"); err != nil || !s.ModTime.Equal(want) {
+			// The disk of the under store may have a narrower range.
+			s, err := c.Stat(t.Context(), "/f", client.WithSyncInterval(dfs.SyncNever))
+			if err != nil || !s.ModTime.Equal(want) {
 				t.Errorf("%d seconds, dirty %t: %+v, %v", seconds, dirty, s, err)
 			}
 		}

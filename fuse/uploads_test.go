@@ -246,17 +246,16 @@ func TestDroppedBytes(t *testing.T) {
 	})
 }
 
-// TestExclusiveCreateHasOneWinner checks that a create with O_EXCL fails at close if another
-// program has created the object meanwhile, even if the contents agree as far as both go.
+// TestExclusiveCreateHasOneWinner checks that a create with O_EXCL in bulk work fails at close if
+// another program has created the object meanwhile, even if the contents agree as far as both go.
 func TestExclusiveCreateHasOneWinner(t *testing.T) {
 	f := newBucketFixture(t, Options{})
 	for _, ours := range []string{"1", "12", "123"} {
-		key := "lock-" + ours
-		file := openRW(t, f.one.point+"/s3/"+key, os.O_CREATE|os.O_EXCL)
+		file, key := f.createInBulk(t, ours)
 		f.Put(key, "12")
 		writeString(t, file, ours)
 
-		wantErr(t, "close after writing "+ours, file.Close(), syscall.ESTALE)
+		wantErr(t, "close after writing "+ours, file.Close(), syscall.EEXIST)
 		f.checkObject(t, key, []byte("12"))
 	}
 }
@@ -264,14 +263,14 @@ func TestExclusiveCreateHasOneWinner(t *testing.T) {
 // TestNewFileIsUploadedAfterItsLastClose checks what others see of a file that is not written yet.
 func TestNewFileIsUploadedAfterItsLastClose(t *testing.T) {
 	f := newBucketFixture(t, Options{})
-	file := openRW(t, f.one.point+"/s3/new", os.O_CREATE|os.O_EXCL)
+	file := openRW(t, f.one.point+"/s3/new", os.O_CREATE)
 	checkContent(t, f.two.point+"/s3/new", "")
 	if s, err := f.c.Stat(t.Context(), "/s3/new"); err != nil || s.Persist != dfs.NotPersisted {
 		t.Errorf("before its close, the file is %+v: %v", s, err)
 	}
 
 	ok(t, file.Chmod(0o444), file.Close())
-	testenv.Until(t, "the empty file is uploaded", func() bool { _, found := f.Get("new"); return found })
+	f.checkObject(t, "new", nil)
 
 	// The open write neither hides another program's object, nor keeps another mount from writing.
 	for _, key := range []string{"theirs", "shared"} {
@@ -293,10 +292,6 @@ func TestNewFileIsUploadedAfterItsLastClose(t *testing.T) {
 	file = openRW(t, f.one.point+"/s3/taken", os.O_CREATE)
 	w, err := f.c.Create(t.Context(), "/s3/taken", client.WithOverwrite())
 	ok(t, err, file.Close())
-	testenv.Until(t, "the file is released", func() bool {
-		s, err := f.c.Stat(t.Context(), "/s3/taken")
-		return err == nil && s.Persist != dfs.NotPersisted
-	})
 	_, err = w.Write([]byte("x"))
 	ok(t, w.CloseWithError(err))
 	f.checkObject(t, "taken", []byte("x"))
@@ -305,7 +300,7 @@ func TestNewFileIsUploadedAfterItsLastClose(t *testing.T) {
 // TestTreeCostsOneRequestPerEntry checks that names in new directories are not looked up.
 func TestTreeCostsOneRequestPerEntry(t *testing.T) {
 	f := newBucketFixture(t, Options{})
-	const dirs, files = 40, 3
+	const dirs, files = 200, 3
 	before := len(f.Requests())
 	for i := range dirs {
 		dir := fmt.Sprint(f.one.point, "/s3/tree/", i)
