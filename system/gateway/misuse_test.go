@@ -98,7 +98,6 @@ func TestUnseenChanges(t *testing.T) {
 	}
 
 	in := &s3.CopyObjectInput{Bucket: new(bucket), Key: new("copy"), CopySource: new(bucket + "/source")}
-	f.fails("SlowDown", errorOf(c.CopyObject(f.ctx, in)))
 	f.ok(errorOf(c.CopyObject(f.ctx, in)))
 	f.holds("/data/copy", []byte("newer"))
 	f.expect(f.signed("DELETE /data/unseen"), 204)

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/bench/remotestore"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
+	"github.com/forebay/forebay/system/dfs"
 )
 
 // TestDeleteUnseenEntries checks that a recursive delete removes what another program has added,
@@ -50,7 +51,9 @@ func TestContentSummary(t *testing.T) {
 			&s3.PutObjectInput{Bucket: new("remote"), Key: &key, Body: strings.NewReader("abc")})))
 	}
 
-	f.ok(admin.For(f.root).UpdateMount(f.ctx, "/remote", admin.MountUpdate{SyncInterval: new(time.Hour)}))
+	for _, mount := range []dfs.Path{"/", "/remote"} {
+		f.ok(admin.For(f.root).UpdateMount(f.ctx, mount, admin.MountUpdate{SyncInterval: new(time.Hour)}))
+	}
 	for _, key := range []string{"t/a/1", "t/a/2"} {
 		add(key)
 		f.run(f.alice, "/webhdfs/v1", step{"GET /?op=GETCONTENTSUMMARY", "", 200, `"fileCount":1,"length":3`})

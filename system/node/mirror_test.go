@@ -255,6 +255,7 @@ func testMirror(t *testing.T) {
 		m.checkPath(m.path("/shared"))
 
 		if m.step%25 == 0 {
+			time.Sleep(time.Millisecond) // A walk may use the listings of the instant at which it began.
 			if got, want := m.listAll(); !slices.Equal(got, want) {
 				t.Fatalf("step %d: the tree is\n%s\nwant\n%s",
 					m.step, strings.Join(got, "\n"), strings.Join(want, "\n"))
