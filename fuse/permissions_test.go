@@ -131,6 +131,7 @@ func TestTimesAreClamped(t *testing.T) {
 			if _, err = f.WriteString("x"); !dirty {
 				err = errors.Join(err, f.Sync())
 			}
+
 			ok(t, err, unix.UtimesNano(path, []unix.Timespec{{Sec: seconds}, {Sec: seconds}}), f.Close())
 			// The disk of the under store may have a narrower range.
 			s, err := c.Stat(t.Context(), "/f", client.WithSyncInterval(dfs.SyncNever))

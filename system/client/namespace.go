@@ -184,7 +184,9 @@ func (c *Client) CreateEmpty(ctx context.Context, name string, opts ...CreateOpt
 	}
 
 	s := *w.Status()
-	s.Completed, s.Persist, s.Token = true, dfs.Persisted, ""
+	s.Completed = true
+	s.Persist = dfs.Persisted
+	s.Token = ""
 	return &s, nil
 }
 

@@ -218,7 +218,10 @@ func TestPartialSync(t *testing.T) {
 		} {
 			op := opList(dir)
 			list := op.GetListStatus()
-			list.StartAfter, list.SyncPrefix, list.PartialSync, list.FirstPage = c.after, c.prefix, true, true
+			list.StartAfter = c.after
+			list.SyncPrefix = c.prefix
+			list.PartialSync = true
+			list.FirstPage = true
 			list.Limit = 1000
 
 			res := d.must(op)

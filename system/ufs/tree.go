@@ -160,12 +160,14 @@ func (l *treeLister) list(prefix, after string) error {
 		if err != nil {
 			return l.failed(&q, err)
 		}
+
 		if !strings.HasPrefix(e.Name, l.Prefix) {
 			if e.Unmappable == "" && e.Key() > l.Prefix {
 				break
 			}
 			continue
 		}
+
 		if err := q.add(e); err != nil {
 			return err
 		}

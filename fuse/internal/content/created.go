@@ -27,7 +27,8 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags, thread uint
 
 	o := f.open
 	f.supersedeUnsent()
-	o.created, o.creator = s.File(), thread
+	o.created = s.File()
+	o.creator = thread
 	if flags&(syscall.O_TRUNC|syscall.O_EXCL) != 0 {
 		o.emptied = s.File()
 	}

@@ -93,7 +93,8 @@ func claimName(c *client.Client, s *dfs.FileStatus, w *client.Writer) (*dfs.File
 	err := w.Close()
 	if err == nil {
 		claimed := *s
-		claimed.Version, claimed.Fingerprint = w.Status().Version, w.Status().Fingerprint
+		claimed.Version = w.Status().Version
+		claimed.Fingerprint = w.Status().Fingerprint
 		claimed.Persist = dfs.Persisted
 		return &claimed, nil
 	}

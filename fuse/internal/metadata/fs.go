@@ -222,6 +222,7 @@ func (fs *FS) resolve(header *fuse.InHeader, name string, out *fuse.EntryOut, cu
 		} else {
 			s, err = fs.StatNode(context.Background(), c, old, path, known.Status)
 		}
+
 		if err != nil {
 			return fs.Errno(err)
 		}

@@ -115,7 +115,8 @@ func (s flatStore) ListKeys(ctx context.Context, dir string, r ufs.KeyRange) (pa
 		}
 
 		q.Token, more = result.Next, result.Next != ""
-		objects, limit := withPrefixes(result, q.StartAfter), root+r.Before
+		objects := withPrefixes(result, q.StartAfter)
+		limit := root + r.Before
 		beyond := func(o Object) bool { return r.Before != "" && o.Key >= limit }
 		if end := slices.IndexFunc(objects, beyond); end >= 0 {
 			objects = objects[:end]

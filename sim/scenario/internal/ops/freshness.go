@@ -324,11 +324,13 @@ func (w *watcher) list(ctx context.Context, call string, dir dfs.Path) (err erro
 	var names []string
 	since := w.History.Now()
 	began := w.Run.World.Sched.Elapsed()
+
 	if w.process != nil {
 		names, err = w.process.listNames(fuseName(dir))
 	} else {
 		names, err = listNames(ctx, w.User, dir)
 	}
+
 	if err != nil && !isMissing(err) {
 		return ignoreChanged(err)
 	}

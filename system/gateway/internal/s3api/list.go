@@ -212,6 +212,7 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 		}
 		return nil
 	})
+
 	switch ended := err == nil || errors.Is(err, errEndOfPrefix); {
 	case ended && until != "":
 		return cmp.Or(release(until+"\x00"), l.passSyncedPage())

@@ -242,6 +242,7 @@ func (a *attempt) cut(end, background bool) error {
 	m.done.Skipped, a.skipped = a.skipped, nil
 	last, chunk := a.chunker.last, a.chunker.cut(end)
 	a.part.restrict(chunk)
+
 	run := func() error {
 		if err := m.run(chunk); err != nil {
 			return err

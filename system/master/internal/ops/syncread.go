@@ -157,6 +157,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 		want.Query = v.currentQuery(q, n, kind, f)
 		q = want.Query
 	}
+
 	if v.listing != nil {
 		v.listing = new(q)
 	}
@@ -401,6 +402,7 @@ func (x *Executor) readSynced(
 			if !v.linked && !want.repeats {
 				v.sync = nil
 			}
+
 			want = v.sync
 			return nil
 		})

@@ -44,6 +44,7 @@ func (m *Manager) Revalidate(ctx context.Context, r Revalidation) (until string,
 	if r.Interval == 0 && !r.Children && mount.SyncInterval == dfs.SyncAuto {
 		m.demand.Count(metasync.Query{Path: r.Path, Interval: dfs.SyncAuto}, mount, !mount.POSIX)
 	}
+
 	if r.Interval != 0 && !narrow && !m.isAnswered(r.Query) {
 		if l := m.listingFor(ctx, r.Query, mount); l != nil && !l.began.Before(r.Since) {
 			l.Wait(ctx, m.Host)
