@@ -156,7 +156,8 @@ func TestDirectoryRenameFollowsFiles(t *testing.T) {
 	}
 }
 
-// TestDirectoryRenameWaitsForEmptyFiles checks that a directory appears with its queued, empty files.
+// TestDirectoryRenameWaitsForEmptyFiles checks that a directory appears with its queued, empty
+// files.
 func TestDirectoryRenameWaitsForEmptyFiles(t *testing.T) {
 	o := newOrderTest(t, 1, false)
 	o.queue("a/empty", 0)

@@ -64,8 +64,9 @@ type Config struct {
 	DisablePrefetch bool
 	// MetadataCache caches the results of Stat under leases from the leader, without weakening
 	// consistency. When another client changes a cached file, the change waits until this client
-	// has acknowledged the invalidation. Another program's change in an under store reaches a cached
-	// status within the sync interval; with dfs.SyncAuto, Open and Resolve do not wait for that.
+	// has acknowledged the invalidation. Another program's change in an under store reaches a
+	// cached status within the sync interval; with dfs.SyncAuto, Open and Resolve do not wait for
+	// that.
 	MetadataCache bool
 	// MetadataCacheBytes limits the memory of that cache, in which a file takes about 150 bytes.
 	// The default is 512 MiB.

@@ -122,8 +122,8 @@ func (c *Client) Create(ctx context.Context, name string, opts ...CreateOption) 
 // Status returns the status of the file at its creation.
 func (w *Writer) Status() *dfs.FileStatus { return w.w.Status() }
 
-// MustClaimName reports whether an exclusive create of a FUSE mount must take the file's name in the
-// under store before it succeeds.
+// MustClaimName reports whether an exclusive create of a FUSE mount must take the file's name in
+// the under store before it succeeds.
 //
 // Unstable: for Forebay's own packages.
 func (w *Writer) MustClaimName() bool { return w.w.MustClaimName() }

@@ -166,8 +166,8 @@ func (c *Client) Symlink(ctx context.Context, target, name string, opts ...Symli
 	return err
 }
 
-// CreateEmpty creates an empty file, which is stored as its write type requires. With MUST_CACHE and
-// ASYNC_THROUGH that takes a single operation, and no worker. It accepts the options of Create,
+// CreateEmpty creates an empty file, which is stored as its write type requires. With MUST_CACHE
+// and ASYNC_THROUGH that takes a single operation, and no worker. It accepts the options of Create,
 // except WithOverwrite.
 func (c *Client) CreateEmpty(ctx context.Context, name string, opts ...CreateOption) (*dfs.FileStatus, error) {
 	o := option.Apply(c.withMode(0o644), opts)

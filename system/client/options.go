@@ -72,8 +72,8 @@ func AsBulkWork() SyncOption { return option.Func(func(o *options) { o.Bulk = tr
 func ForRange(id uint64) SyncOption { return option.Func(func(o *options) { o.Range = id }) }
 
 // WithPartialSync lets List sync only the first page of the names that it wants, which begin with
-// prefix. The caller must ignore other names. If the sync has ended early, List first calls stop with
-// the last key that the caller may use. A directory's key is its name and a slash.
+// prefix. The caller must ignore other names. If the sync has ended early, List first calls stop
+// with the last key that the caller may use. A directory's key is its name and a slash.
 //
 // Unstable: for Forebay's own packages.
 func WithPartialSync(prefix string, stop func(key string)) ListOption {

@@ -260,9 +260,9 @@ func (s *FileStatus) Blocks() uint32 {
 const (
 	// SyncNever loads metadata once and never compares it again.
 	SyncNever time.Duration = -1
-	// SyncAuto is the default for new mounts. Listings, opens and missing names ask the under store.
-	// Bulk work, such as an epoch, relies on listings for MinAutoSync instead, or for as long as the
-	// directory has been unchanged, up to MaxAutoSync.
+	// SyncAuto is the default for new mounts. Listings, opens and missing names ask the under
+	// store. Bulk work, such as an epoch, relies on listings for MinAutoSync instead, or for as
+	// long as the directory has been unchanged, up to MaxAutoSync.
 	SyncAuto time.Duration = -2
 
 	MinAutoSync = time.Minute

@@ -201,8 +201,8 @@ func TestKnownDirectoryIsListedInRanges(t *testing.T) {
 	})
 }
 
-// TestPartialSync checks that a prefix or a start key costs one page, finds the changes in its part,
-// and takes no other entry for gone.
+// TestPartialSync checks that a prefix or a start key costs one page, finds the changes in its
+// part, and takes no other entry for gone.
 func TestPartialSync(t *testing.T) {
 	withDataSet(t, 1, 5000, dfs.SyncAuto, func(d *dataSet) {
 		const dir = "/b/set/d00000"

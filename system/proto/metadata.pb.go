@@ -1741,7 +1741,8 @@ type Result struct {
 	// The path of a GetStatus, ListStatus, GetUsage or LocateBlocks is in this dataset snapshot. The
 	// master has not executed the operation. The client does, at resolved.path if that is set.
 	SnapshotGrant *SnapshotGrant `protobuf:"bytes,51,opt,name=snapshot_grant,json=snapshotGrant,proto3" json:"snapshot_grant,omitempty"`
-	// If not empty, ListStatus.partial_sync has ended at this key. A directory's key ends with a slash.
+	// If not empty, ListStatus.partial_sync has ended at this key. A directory's key ends with a
+	// slash.
 	SyncedUntil []byte `protobuf:"bytes,56,opt,name=synced_until,json=syncedUntil,proto3" json:"synced_until,omitempty"`
 	// For CreateFile.readable: the file is written through to a store that other programs may write,
 	// outside bulk work. So an exclusive create must take the name there before it reports success.

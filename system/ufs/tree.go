@@ -14,9 +14,9 @@ import (
 // for it with Supports, because the wrappers always implement it.
 type KeyLister interface {
 	// ListKeys returns the first page of the objects below dir whose keys are in r, in ascending
-	// byte order. Keys are relative to dir, and are returned in Entry.Name as they are, even if they
-	// are not valid paths. more is false if the page is the last, and only the last page may be
-	// empty.
+	// byte order. Keys are relative to dir, and are returned in Entry.Name as they are, even if
+	// they are not valid paths. more is false if the page is the last, and only the last page may
+	// be empty.
 	ListKeys(ctx context.Context, dir string, r KeyRange) (page []Entry, more bool, err error)
 }
 
@@ -67,8 +67,8 @@ type TreeListing struct {
 	Shallow bool
 	// Prefix restricts a shallow listing to the children whose names begin with it.
 	Prefix string
-	// Splits, for a shallow listing, has ascending names that divide the directory into ranges of at
-	// most a page. An object store lists those in parallel. They need not exist.
+	// Splits, for a shallow listing, has ascending names that divide the directory into ranges of
+	// at most a page. An object store lists those in parallel. They need not exist.
 	Splits []string
 	// Visit receives the entries in pages, which it may keep and modify. An error ends the listing.
 	Visit func([]Entry) error

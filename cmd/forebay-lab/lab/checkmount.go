@@ -58,7 +58,7 @@ or has too few operations, 1 any other failure. Every model must also pass the t
 operations, so --skip those that your system does not offer.`,
 		Example: `  forebay-lab check mount /mnt/a /mnt/b
   forebay-lab check mount /mnt/a /mnt/b --expect close-to-open --json
-  forebay-lab check mount /mnt/a /mnt/b --expect 1m --wait 90s --skip lock-file,mkdir,flock,fcntl
+  forebay-lab check mount /mnt/a /mnt/b --expect close-to-open --skip mkdir,flock,fcntl
   forebay-lab check mount /mnt/bucket 's3://bucket?endpoint=http://minio:9000'`,
 		Args: cobra.ExactArgs(2),
 		RunE: c.run,

@@ -8,9 +8,9 @@ import (
 )
 
 // The creation of a file opens its first write. Until that ends, other clients see an empty file,
-// and the under store sees nothing. The first flush ends it, or else the last close. An earlier close
-// must not, because a shell closes a descriptor of each file that it redirects to before anything is
-// written, and other programs would take the empty object for the result.
+// and the under store sees nothing. The first flush ends it, or else the last close. An earlier
+// close must not, because a shell closes a descriptor of each file that it redirects to before
+// anything is written, and other programs would take the empty object for the result.
 
 // isUnwritten reports whether s is a new file that has neither content nor an object yet.
 func isUnwritten(s *dfs.FileStatus) bool {
@@ -137,8 +137,8 @@ func (f *File) replacesRivals() bool {
 
 // removeIfUnwritten removes a file that this mount has created, and whose content it has failed to
 // upload, because an empty file looks like a result. In the under store it removes only
-// the empty object that has claimed the name. It spares a file that has been locked, which others may
-// be waiting for. changing is held.
+// the empty object that has claimed the name. It spares a file that has been locked, which others
+// may be waiting for. changing is held.
 func (f *File) removeIfUnwritten() {
 	o := f.open
 	if f.BaseStatus().File() != o.emptied || f.locks.used.Load() {

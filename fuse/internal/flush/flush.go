@@ -170,8 +170,8 @@ func (f *flush) retry(ctx context.Context, opened *upload) (*Published, error) {
 			return published, err
 		case (kind == dfs.AlreadyExists || (kind == dfs.Unknown && f.replacesBase())) && round <= 2:
 			// Something else took the new file's path in the under store, or the store's reply was
-			// lost. The next round finds any newer version, which File.Merge may not overwrite unless
-			// it has the same content, or the file is new.
+			// lost. The next round finds any newer version, which File.Merge may not overwrite
+			// unless it has the same content, or the file is new.
 			f.responded = true
 			f.concurrent = false
 			f.file.Pending().Changes.Rewritten = true

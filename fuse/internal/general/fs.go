@@ -4,8 +4,9 @@
 // # Close-to-open consistency
 //
 // Every open checks the file's status with the client, and outside bulk work with the under store.
-// If the path now holds another inode, the reply is ESTALE, and the kernel repeats the lookup without the application noticing. The same
-// happens if the file has a version that the node cannot show; see package content.
+// If the path now holds another inode, the reply is ESTALE, and the kernel repeats the lookup
+// without the application noticing. The same happens if the file has a version that the node cannot
+// show; see package content.
 //
 // # Resent requests
 //

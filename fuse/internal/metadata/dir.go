@@ -82,8 +82,9 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 	d := &dirHandle{node: n, caller: in.Caller, client: fs.Callers.Client(in.Caller)}
 	d.mu.Init(fs.Host)
 
-	// opendir(3) sets O_NONBLOCK, unlike a program that only wants a descriptor. Begin its listing now,
-	// because only here can the kernel still turn a directory that the store has lost into ENOENT.
+	// opendir(3) sets O_NONBLOCK, unlike a program that only wants a descriptor. Begin its listing
+	// now, because only here can the kernel still turn a directory that the store has lost into
+	// ENOENT.
 	if in.Flags&syscall.O_NONBLOCK != 0 && !n.InSnapshot() {
 		err := fs.seekDir(d, 0)
 		if err == nil {

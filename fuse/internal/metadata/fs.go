@@ -303,8 +303,9 @@ func (fs *FS) Enter(
 }
 
 // mayBePolled reports whether a program may be waiting, with stat(2), for another machine to change
-// or remove the file s, as it does for a lock file. It has then named the file outside bulk work, and
-// not read it. For other files, a short timeout would cost each open a second request to the store.
+// or remove the file s, as it does for a lock file. It has then named the file outside bulk work,
+// and not read it. For other files, a short timeout would cost each open a second request to the
+// store.
 func (fs *FS) mayBePolled(c *client.Client, e inode.Entry, n *inode.Node, s *dfs.FileStatus) bool {
 	return fs.caching.Revalidate && !e.Listed && !n.Has(inode.Read) && !fuseclient.For(c).IsCurrent(s.Path)
 }
@@ -377,8 +378,8 @@ func (fs *FS) Readlink(_ <-chan struct{}, header *fuse.InHeader) ([]byte, fuse.S
 		return nil, fuse.ENOENT
 	}
 
-	// An open through a link, such as one to the latest checkpoint, must see where it leads now. Status
-	// reports a link that has changed as Stale, and the kernel then looks the name up again.
+	// An open through a link, such as one to the latest checkpoint, must see where it leads now.
+	// Status reports a link that has changed as Stale, and the kernel then looks the name up again.
 	if path, err := fs.Inodes.Path(n); err == nil && fs.caching.Revalidate && !n.InSnapshot() {
 		_, err := fs.StatCurrent(context.Background(), fs.Callers.Client(header.Caller), n, path)
 		if err != nil && !dfs.IsKind(err, dfs.NotFound) {

@@ -68,8 +68,8 @@ func Stat(ctx context.Context, c auth.Caller, p dfs.Path, opts ...client.StatOpt
 	return s, c.CheckRead(s.Path)
 }
 
-// Reading returns the option for the lookup of a request that reads the given range of an object, or
-// all of it if that is empty. Ranges may follow a request that only wants the attributes.
+// Reading returns the option for the lookup of a request that reads the given range of an object,
+// or all of it if that is empty. Ranges may follow a request that only wants the attributes.
 func Reading(byteRange string, onlyAttributes bool) client.StatOption {
 	switch {
 	case onlyAttributes:

@@ -47,8 +47,8 @@ type lister struct {
 	from              string    // the smallest key that is still wanted
 	last              string    // the last key or prefix in the page
 	began             time.Time // of the first page
-	// whole means that directories are synced as a whole, because the listing needs more than a page
-	// of the under store's.
+	// whole means that directories are synced as a whole, because the listing needs more than a
+	// page of the under store's.
 	whole bool
 }
 

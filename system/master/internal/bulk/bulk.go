@@ -77,8 +77,8 @@ type Tree struct {
 type Work struct {
 	// ID is not 0, and changes whenever Since does.
 	ID uint64
-	// Since is the start of the oldest sync on which the work may rely. If it is zero, only the sync
-	// interval limits that.
+	// Since is the start of the oldest sync on which the work may rely. If it is zero, only the
+	// sync interval limits that.
 	Since time.Time
 	// Lease, if positive, is how long a client may take its further opens for part of the work,
 	// without reporting them.

@@ -14,8 +14,8 @@ import (
 // made due, and not listed at once: the directory may have millions, of which the reader needs one.
 
 // NoteChange records that the under store has contradicted the namespace about one entry of dir,
-// before that is logged. With dfs.SyncAuto, every entry of dir then needs a sync, also in the caches
-// of clients. See Syncer.OnChange for onlyAdded.
+// before that is logged. With dfs.SyncAuto, every entry of dir then needs a sync, also in the
+// caches of clients. See Syncer.OnChange for onlyAdded.
 func (s *Syncer) NoteChange(dir dfs.Path, onlyAdded bool) {
 	s.reportChange(dir, onlyAdded)
 	s.outdate(dir, s.h.Now())

@@ -12,17 +12,18 @@ import (
 const (
 	// pageEntries is the number of keys that an object store lists in one request.
 	pageEntries = 1000
-	// splitEntries is the number of known entries in a range that is listed beside others. It leaves
-	// room in a page for some new ones, and for the key that shows where the range ends.
+	// splitEntries is the number of known entries in a range that is listed beside others. It
+	// leaves room in a page for some new ones, and for the key that shows where the range ends.
 	splitEntries = 950
 )
 
 // Part selects the entries of a directory whose names follow After and begin with Prefix. The name
-// After itself is included if it is a directory, or equals Prefix. Neither has a slash or a null byte.
+// After itself is included if it is a directory, or equals Prefix. Neither has a slash or a null
+// byte.
 type Part struct{ After, Prefix string }
 
-// SyncPart syncs the first page of a part of the known directory dir, with the guarantee of SyncNow.
-// If the part may have more entries, it returns the last key that it has covered.
+// SyncPart syncs the first page of a part of the known directory dir, with the guarantee of
+// SyncNow. If the part may have more entries, it returns the last key that it has covered.
 func (s *Syncer) SyncPart(ctx context.Context, dir dfs.Path, part Part) (until string, _ error) {
 	key := syncKey{Target: Target{dir, Children}, part: part, partial: true}
 	return s.share(ctx, key, true, func() (string, error) { return s.syncPart(ctx, dir, part) })

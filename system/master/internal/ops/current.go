@@ -58,7 +58,8 @@ func (v *view) leaseBulkWork(lease *proto.CacheLease, p dfs.Path) {
 		return
 	}
 
-	// The client's other statuses are as recent as the work needs only if a listing has checked them.
+	// The client's other statuses are as recent as the work needs only if a listing has checked
+	// them.
 	listing := metasync.Query{Path: p.Parent(), Children: true, Interval: dfs.SyncAuto, Since: v.work.Since}
 	if !v.work.Since.IsZero() && v.leader.Stores.Syncer.Validity(listing).Due() {
 		return

@@ -84,7 +84,8 @@ func (f freshness) query(p dfs.Path, mount *mounttable.Mount) metasync.Query {
 type syncRequest struct {
 	understore.Revalidation
 	mount *mounttable.Mount
-	// optional means that the operation can use the namespace as it is if the store is away or hangs.
+	// optional means that the operation can use the namespace as it is if the store is away or
+	// hangs.
 	optional bool
 	limit    time.Duration // if positive, how long the operation waits for an optional sync
 	// awaitsStore means that an outage fails the optional sync with StoreUnavailable after all, so

@@ -34,7 +34,8 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 // isTreeStale reports whether a sync is due for the tree at p, or for a store mounted below p.
 func (v *view) isTreeStale(p dfs.Path) bool {
 	due := func(dir dfs.Path, mount *mounttable.Mount) bool {
-		// A follower knows no sync times, and totals are like a listing, which dfs.SyncAuto always syncs.
+		// A follower knows no sync times, and totals are like a listing, which dfs.SyncAuto always
+		// syncs.
 		if v.leader == nil || mount.SyncInterval == dfs.SyncAuto {
 			return mount.Interval() >= 0
 		}

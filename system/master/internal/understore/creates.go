@@ -13,8 +13,8 @@ import (
 )
 
 // Before a path is created, the leader looks for it in the under store, in case another program has
-// created it there. In an object store that costs two requests and a round trip, so bulk work relies
-// on a listing of the directory instead. An object that has appeared since is still never
+// created it there. In an object store that costs two requests and a round trip, so bulk work
+// relies on a listing of the directory instead. An object that has appeared since is still never
 // overwritten by accident, because the write of a new file is conditional.
 
 // CreatesInBulk counts the creation of p, and returns the bulk work that it belongs to, if any.
@@ -52,8 +52,8 @@ func (m *Manager) syncingBucket(p dfs.Path) *mounttable.Mount {
 	return mount
 }
 
-// IsListed reports whether dir is in an object store, and has a listing within the sync interval that
-// did not begin before since. It does not block.
+// IsListed reports whether dir is in an object store, and has a listing within the sync interval
+// that did not begin before since. It does not block.
 func (m *Manager) IsListed(dir dfs.Path, since time.Time) bool {
 	mount, _ := m.State.Mounts().Resolve(dir)
 	if mount == nil || mount.POSIX || mount.Interval() <= 0 {

@@ -17,12 +17,13 @@ import (
 // bulk), the later listings of a walk, and the later ranges of one open.
 
 const (
-	// A walker's listings are one call from its walkListings-th on, until it pauses for walkPause or
-	// lists a directory again.
+	// A walker's listings are one call from its walkListings-th on, until it pauses for walkPause
+	// or lists a directory again.
 	walkListings = 4
 	walkPause    = 250 * time.Millisecond
 
-	// Ranged reads of a file are one open until they pause for rangePause, or repeat the first range.
+	// Ranged reads of a file are one open until they pause for rangePause, or repeat the first
+	// range.
 	rangePause     = 2 * time.Second
 	maxRangedFiles = 65_536
 )

@@ -138,8 +138,9 @@ func errSilentAt(op string, p dfs.Path) error {
 	return &dfs.Error{Kind: dfs.UnderStore, Op: op, Path: string(p), Detail: errSilent.Error(), Err: errSilent}
 }
 
-// AsOutage returns a StoreUnavailable error if err, the result of Try or TryIn, means that the store
-// is away or does not answer in time. It returns nil for any other error, such as a refused key.
+// AsOutage returns a StoreUnavailable error if err, the result of Try or TryIn, means that the
+// store is away or does not answer in time. It returns nil for any other error, such as a refused
+// key.
 func AsOutage(err error, p dfs.Path) error {
 	late := dfs.IsKind(err, dfs.DeadlineExceeded)
 	if !late && !ufs.IsOutage(err) && !errors.Is(err, errSilent) {
