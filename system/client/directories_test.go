@@ -59,7 +59,7 @@ func testAbsentNames(t *testing.T) {
 	c := newCachingCluster(t)
 	cl := c.asMount("root")
 	create := func(cl *client.Client, p dfs.Path) error {
-		_, err := cl.CreateEmpty(c.ctx, string(p), client.WithParents(), writeBack)
+		_, err := cl.CreateEmpty(c.ctx, string(p), client.WithParents(), cacheOnly)
 		return err
 	}
 	for name, tt := range map[string]struct {
@@ -178,7 +178,7 @@ func testConcurrentCreatesAreVisible(t *testing.T) {
 					}
 				}
 
-				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n)), writeBack); err != nil {
+				if _, err := cl.CreateEmpty(c.ctx, string(file(i, n)), cacheOnly); err != nil {
 					t.Error(err)
 				}
 
@@ -240,8 +240,8 @@ func testSharedPages(t *testing.T) {
 	}
 }
 
-// writeBack lets CreateEmpty do without a worker.
-var writeBack = client.WithWriteType(dfs.WriteAsyncThrough)
+// cacheOnly lets CreateEmpty do without a worker.
+var cacheOnly = client.WithWriteType(dfs.WriteMustCache)
 
 // newCachingCluster returns a cluster without workers, whose explicit sync interval lets clients
 // cache missing names.

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"hash/crc32"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/blockio"
@@ -70,6 +71,12 @@ func AsBulkWork() SyncOption { return option.Func(func(o *options) { o.Bulk = tr
 //
 // Unstable: for Forebay's own packages.
 func ForRange(id uint64) SyncOption { return option.Func(func(o *options) { o.Range = id }) }
+
+// ByWalker says for whom a server lists. Only one walker's listings can make up a walk, which sees
+// the under store as of its start. By default, all goroutines of a client are one walker.
+func ByWalker(name string) ListOption {
+	return option.Func(func(o *options) { o.Walker = crc32.ChecksumIEEE([]byte(name)) })
+}
 
 // WithPartialSync lets List sync only the first page of the names that it wants, which begin with
 // prefix. The caller must ignore other names. If the sync has ended early, List first calls stop

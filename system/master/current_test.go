@@ -97,6 +97,7 @@ func TestRangesAreOneOpen(t *testing.T) {
 		}{
 			{0, dfs.RangesFollow, 1}, {0, 7, 0}, {time.Second, 8, 0}, {time.Second, 9, 0},
 			{0, 7, 1}, {0, 8, 0}, // The first range begins another open.
+			{0, 8, 1}, // So does a program that polls for more bytes.
 			{3 * time.Second, 9, 1}, {0, 0, 1}, {0, dfs.RangesFollow, 1},
 		} {
 			d.sleep(step.pause)
@@ -126,6 +127,71 @@ func TestWalkIsOneCall(t *testing.T) {
 			}
 		}
 	})
+}
+
+// TestChangeEndsWalk checks a program that lists each of several directories after another program
+// has written there.
+func TestChangeEndsWalk(t *testing.T) {
+	withDataSet(t, 20, 1, dfs.SyncAuto, func(d *dataSet) {
+		d.load()
+		for _, dir := range d.must(opWalk("/b/set")).Entries {
+			d.replace(dir.Path+"/new", 1)
+			if got := names(d.must(opWalk(dir.Path))); !slices.Contains(got, "new") {
+				t.Errorf("%s lists %v", dir.Path, got)
+			}
+		}
+	})
+}
+
+// TestPollingIsNoBulkWork checks a barrier that waits for the markers of many ranks.
+func TestPollingIsNoBulkWork(t *testing.T) {
+	withDataSet(t, 1, 1, dfs.SyncAuto, func(d *dataSet) {
+		d.load()
+		poll := func() (found int) {
+			for rank := range 64 {
+				op := opStat(fmt.Sprint("/b/set/d00000/done", rank))
+				op.GetGetStatus().TrustListing = true
+				if _, err := d.do(op); err == nil {
+					found++
+				}
+			}
+			d.sleep(20 * time.Millisecond)
+			return found
+		}
+
+		for range 10 {
+			poll()
+		}
+		d.replace("/b/set/d00000/done40", 1)
+		for round := 0; poll() == 0; round++ {
+			if round == 10 {
+				t.Fatal("the marker is not found")
+			}
+		}
+	})
+}
+
+// TestSlowListing checks that a listing outlasts its requests, and is not begun again by each.
+func TestSlowListing(t *testing.T) {
+	for _, interval := range []time.Duration{dfs.SyncAuto, 0, time.Second, dfs.SyncNever} {
+		withDataSet(t, 1, 30_000, interval, func(d *dataSet) {
+			d.bucket.latency = 2 * time.Second
+			op := opList("/b/set/d00000")
+			res := d.must(op)
+			emptyPages := 0
+			for ; len(res.Entries) == 0 && res.NextToken != ""; emptyPages++ {
+				op.GetListStatus().StartAfter = res.NextToken
+				res = d.must(op)
+			}
+
+			if emptyPages == 0 || len(res.Entries) == 0 || res.Entries[0].Path != d.paths[0] {
+				t.Errorf("with the interval %v: %d empty pages, then %d entries", interval, emptyPages, len(res.Entries))
+			}
+			if _, lists := d.bucket.requests(); lists > 45 { // Probes of the store take the rest.
+				t.Errorf("with the interval %v, 30 pages took %d requests", interval, lists)
+			}
+		})
+	}
 }
 
 // TestRefusalIsNoOutage checks that known metadata does not stand in for a refused key.

@@ -1688,15 +1688,17 @@ func (*Operation_LocateFiles) isOperation_Kind() {}
 
 // Result is the result of one Operation. The operation's kind determines which fields are set.
 type Result struct {
-	state     protoimpl.MessageState `protogen:"open.v1"`
-	Error     *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Status    *FileStatus            `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
-	Entries   []*FileStatus          `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
-	NextToken string                 `protobuf:"bytes,4,opt,name=next_token,json=nextToken,proto3" json:"next_token,omitempty"` // the start_after of a listing's next page; empty after the last page
-	Blocks    []*BlockLocations      `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
-	Mounts    []*Mount               `protobuf:"bytes,6,rep,name=mounts,proto3" json:"mounts,omitempty"`
-	Workers   []*WorkerInfo          `protobuf:"bytes,7,rep,name=workers,proto3" json:"workers,omitempty"`
-	Session   uint64                 `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Error   *Error                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Status  *FileStatus            `protobuf:"bytes,2,opt,name=status,proto3" json:"status,omitempty"`
+	Entries []*FileStatus          `protobuf:"bytes,3,rep,name=entries,proto3" json:"entries,omitempty"`
+	// The start_after of a listing's next page; empty after the last page. While the under store is
+	// being listed, a page has no entries, and a token that begins with a slash.
+	NextToken string            `protobuf:"bytes,4,opt,name=next_token,json=nextToken,proto3" json:"next_token,omitempty"`
+	Blocks    []*BlockLocations `protobuf:"bytes,5,rep,name=blocks,proto3" json:"blocks,omitempty"`
+	Mounts    []*Mount          `protobuf:"bytes,6,rep,name=mounts,proto3" json:"mounts,omitempty"`
+	Workers   []*WorkerInfo     `protobuf:"bytes,7,rep,name=workers,proto3" json:"workers,omitempty"`
+	Session   uint64            `protobuf:"varint,8,opt,name=session,proto3" json:"session,omitempty"`
 	// The number of files and directories that Free, Persist, Remove or SetAttribute acted on.
 	FilesAffected int64 `protobuf:"varint,9,opt,name=files_affected,json=filesAffected,proto3" json:"files_affected,omitempty"`
 	// A non-zero hash of the Placement. If it equals ListWorkers.known_version, placement is omitted.

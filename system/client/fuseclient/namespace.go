@@ -30,6 +30,11 @@ func (c *Client) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatu
 	return c.view.StatCurrent(ctx, path)
 }
 
+// StatAtLeader is like StatCurrent, but does not take a directory's status from the metadata cache.
+func (c *Client) StatAtLeader(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
+	return c.view.StatAtLeader(ctx, path)
+}
+
 // ClusterPin returns the pin that binds the client to its cluster.
 func (c *Client) ClusterPin() *rpc.ClusterPin { return c.view.Conn.Config.Pin }
 

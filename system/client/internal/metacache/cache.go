@@ -74,16 +74,16 @@ func New(c *session.Conn) *Cache {
 func (s *Cache) OnLockCallback(f func(inodes []uint64)) { s.onLocks.Store(&f) }
 
 // Stat implements session.Cache.
-func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path, bulk bool) (*dfs.FileStatus, error) {
-	cached, known := s.find(c, path, bulk)
+func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path, need session.Need) (*dfs.FileStatus, error) {
+	cached, known := s.find(c, path, need)
 	if !known && s.awaitPage(ctx, c, path) {
-		cached, known = s.find(c, path, bulk)
+		cached, known = s.find(c, path, need)
 	}
 
 	switch {
 	case !known:
 		s.c.Counters.MetadataCacheMisses.Add(1)
-		return s.ask(ctx, c, path, bulk)
+		return s.ask(ctx, c, path, need == session.WithinInterval)
 	case !cached.HasStatus():
 		probeAbsentHit.Reached(s.c.Host)
 		return nil, dfs.Errorf(dfs.NotFound, "stat", string(path), "no such file or directory")
@@ -93,20 +93,21 @@ func (s *Cache) Stat(ctx context.Context, c *session.View, path dfs.Path, bulk b
 
 // Cached implements session.Cache.
 func (s *Cache) Cached(c *session.View, path dfs.Path) *dfs.FileStatus {
-	cached, _ := s.find(c, path, true)
+	cached, _ := s.find(c, path, session.WithinInterval)
 	return cached.StatusAt(path)
 }
 
 // find returns the cached status of path, which is zero if that does not exist, and whether the
-// cache knows either. For bulk, see session.View.Bulk.
-func (s *Cache) find(c *session.View, path dfs.Path, bulk bool) (_ dfs.CompactStatus, known bool) {
+// cache knows either.
+func (s *Cache) find(c *session.View, path dfs.Path, need session.Need) (_ dfs.CompactStatus, known bool) {
 	now := s.c.Host.Now()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	s.noteLookupLocked(now)
 	h := s.lookUpLocked(c.ReadCaller, path, now)
-	if h.remaining <= 0 || (!bulk && !h.isCurrent(now)) {
+	strict := need == session.Current || (need == session.CurrentAbsence && h.entry == nil)
+	if h.remaining <= 0 || (strict && !h.isCurrent(now)) {
 		return dfs.CompactStatus{}, false
 	}
 

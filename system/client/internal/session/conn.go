@@ -91,8 +91,8 @@ type Counters struct {
 
 // Cache is the interface through which a metadata cache takes part in operations.
 type Cache interface {
-	// Stat returns the status of path, from the cache if possible. For bulk, see View.Bulk.
-	Stat(ctx context.Context, view *View, path dfs.Path, bulk bool) (*dfs.FileStatus, error)
+	// Stat returns the status of path, from the cache if possible.
+	Stat(ctx context.Context, view *View, path dfs.Path, need Need) (*dfs.FileStatus, error)
 	// Cached returns the cached status of path, or nil.
 	Cached(view *View, path dfs.Path) *dfs.FileStatus
 	// List executes list, which it may modify, and caches the page if possible. It also returns

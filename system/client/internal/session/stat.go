@@ -35,19 +35,37 @@ func (c *View) Stat(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.Fi
 		return c.getStatus(ctx, o, &pb.GetStatus{Path: string(path), Bulk: c.Bulk})
 	}
 
-	if !c.Bulk { // Only an open and a missing name must be current.
-		if s := c.Conn.Cache.Cached(c, path); s != nil {
-			return s, nil
-		}
+	return c.Conn.Cache.Stat(ctx, c, path, c.need(CurrentAbsence))
+}
+
+// Need says which answers of a metadata cache must reflect what the under store has now, unless the
+// leader has found bulk work.
+type Need uint8
+
+// The needs of a lookup.
+const (
+	WithinInterval Need = iota // none
+	CurrentAbsence             // that a name is missing
+	Current                    // all, as for an open
+)
+
+func (c *View) need(outsideBulk Need) Need {
+	if c.Bulk {
+		return WithinInterval
 	}
-	return c.Conn.Cache.Stat(ctx, c, path, c.Bulk)
+	return outsideBulk
 }
 
 // StatCurrent is Stat for an open. It ignores c.Bulk.
 func (c *View) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
 	if c.usesCache(path, nil) {
-		return c.Conn.Cache.Stat(ctx, c, path, false)
+		return c.Conn.Cache.Stat(ctx, c, path, Current)
 	}
+	return c.StatAtLeader(ctx, path)
+}
+
+// StatAtLeader is StatCurrent without the metadata cache.
+func (c *View) StatAtLeader(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
 	return c.getStatus(ctx, nil, &pb.GetStatus{Path: string(path)})
 }
 
@@ -62,7 +80,7 @@ func (c *View) CachedStatus(path dfs.Path) *dfs.FileStatus {
 // Follow is like Stat, but has the master follow a symbolic link in the last component.
 func (c *View) Follow(ctx context.Context, path dfs.Path, o *StatOptions) (*dfs.FileStatus, error) {
 	if c.usesCache(path, o) {
-		if s, err := c.Conn.Cache.Stat(ctx, c, path, c.Bulk); err != nil || s.Type != dfs.TypeSymlink {
+		if s, err := c.Conn.Cache.Stat(ctx, c, path, c.need(Current)); err != nil || s.Type != dfs.TypeSymlink {
 			return s, err
 		}
 	}
@@ -130,6 +148,17 @@ func StatusOf(result *pb.Result, op string, path dfs.Path) (*dfs.FileStatus, err
 
 // List returns the result of list, which it may modify, and the entries in that.
 func (c *View) List(ctx context.Context, list *pb.ListStatus) (*pb.Result, []*dfs.FileStatus, error) {
+	for {
+		result, entries, err := c.listOnce(ctx, list)
+		if err != nil || !strings.HasPrefix(result.NextToken, "/") {
+			return result, entries, err
+		}
+
+		list.StartAfter = result.NextToken // The under store is still being listed.
+	}
+}
+
+func (c *View) listOnce(ctx context.Context, list *pb.ListStatus) (*pb.Result, []*dfs.FileStatus, error) {
 	dir := dfs.Path(list.Path)
 	if c.usesCache(dir, nil) && !list.Locations && !list.Access {
 		return c.Conn.Cache.List(ctx, c, list)

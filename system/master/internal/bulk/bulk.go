@@ -6,7 +6,8 @@
 //
 //   - once minNames different names in it have been used in quick succession, under at least
 //     minEntries of its entries, and for as long as that keeps happening;
-//   - except in a directory that has just changed, and for the first name after a pause.
+//   - except in a directory that has just changed, for the first name after a pause, and for a
+//     missing name that is being polled.
 //
 // The spread over entries keeps the ancestors of a data set out: the root of a bucket sees a whole
 // epoch under one entry, so a checkpoint under another is not affected. Reads and new names are
@@ -47,6 +48,10 @@ const (
 	pause = 100 * time.Millisecond
 	// settleTime is how long a directory that has changed is expected to change again.
 	settleTime = 10 * time.Second
+	// A missing name is being polled from its minPolls-th lookup on, if those span a pause.
+	// Programs look a name up once or twice before they create it.
+	minPolls  = 3
+	maxPolled = 4096
 	// leaseTime is how long after a proof clients need not report their opens.
 	leaseTime = time.Second
 )
@@ -91,7 +96,14 @@ type Detector struct {
 
 	mu          sync.Mutex
 	directories [kinds]flow.RecentMap[dfs.Path, *directory]
+	misses      flow.RecentMap[dfs.Path, misses]
 	lastID      uint64
+}
+
+// misses are the lookups of one missing name, none of them more than maxGap after the previous one.
+type misses struct {
+	first, last time.Time
+	count       int
 }
 
 // directory is one kind of work on the tree below a directory.
@@ -119,6 +131,7 @@ type proof struct {
 // New returns a Detector that has seen no work.
 func New(h host.Host) *Detector {
 	d := &Detector{h: h}
+	d.misses.Limit = maxPolled
 	for kind := range kinds {
 		d.directories[kind].Limit = maxDirectories.On(h)
 	}
@@ -269,6 +282,34 @@ func (d *Detector) Changed(kind Kind, p dfs.Path) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.directories[kind].Put(p, &directory{changed: now})
+}
+
+// IsChanging reports whether another program's change has just been found in the directory p.
+func (d *Detector) IsChanging(p dfs.Path) bool {
+	now := d.h.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	dir := d.directories[NewNames].Get(p)
+	return dir != nil && within(now, dir.changed, settleTime)
+}
+
+// IsAwaited records a lookup of the missing name p, and reports whether a program polls for it.
+// Such a lookup is no use, however many names the program waits for.
+func (d *Detector) IsAwaited(p dfs.Path) bool {
+	now := d.h.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	m := d.misses.Get(p)
+	if !within(now, m.last, maxGap) {
+		m = misses{first: now}
+	}
+
+	m.last = now
+	m.count++
+	d.misses.Put(p, m)
+	return m.count >= minPolls && now.Sub(m.first) >= pause
 }
 
 // Created records that Forebay has made the directory p.

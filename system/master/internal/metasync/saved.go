@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -37,6 +38,10 @@ func (s *Syncer) SaveTimes(ctx context.Context) {
 		for _, p := range dirs {
 			dir, mount := s.loadedDirectory(p) // This comes first, because a move is marked before it is made.
 			if l := s.listingOf(p); dir != nil && !l.began.IsZero() {
+				if l.began.Before(l.outdated) { // The next leader must not rely on it either.
+					l.began = time.Unix(0, 0)
+					l.unchangedSince = l.began
+				}
 				times = append(times,
 					namespace.SyncTime{Dir: dir.ID, Mount: mount, Began: l.began, UnchangedSince: l.unchangedSince})
 			}

@@ -171,7 +171,7 @@ func (t *Times) TreeValidity(dir dfs.Path, mount *mounttable.Mount) Validity {
 
 	best := bestValidity{
 		now: t.h.Now(), moved: t.movedLocked(dir),
-		interval: mount.Interval(), grows: mount.SyncInterval == dfs.SyncAuto,
+		interval: mount.Interval(),
 	}
 	return t.addTreesLocked(best, dir, mount)
 }
@@ -299,7 +299,7 @@ func (t *Times) markOutdated(dir dfs.Path, before time.Time) bool {
 	}
 
 	l.outdated = before
-	t.listings.Put(target, l)
+	t.putListingLocked(target, l)
 	return true
 }
 

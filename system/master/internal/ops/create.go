@@ -3,6 +3,7 @@ package ops
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -75,7 +76,10 @@ func mustClaimName(c *call, p dfs.Path, op *proto.CreateFile) bool {
 	if mount == nil || mount.Interval() < 0 || !writesThrough(op) {
 		return false
 	}
-	return mount.Interval() == 0 || c.Stores.CreatesInBulk(p).ID == 0
+
+	// Programs rely on the open of a lock file, which they may take in the middle of bulk work.
+	isLock := strings.HasSuffix(strings.ToLower(p.Name()), "lock")
+	return mount.Interval() == 0 || isLock || c.Stores.CreatesInBulk(p).ID == 0
 }
 
 // writesThrough reports whether the content of op reaches the under store when the file is

@@ -27,12 +27,12 @@ func (v *view) currentQuery(q metasync.Query, n *inodestore.Inode, kind bulk.Kin
 	case f.children && f.walk > 0:
 		q.Since = now.Add(-f.walk)
 	case f.children:
-		q.Since = stores.Walkers.Begin(f.walker, q.Path, now)
+		q.Since = stores.Walkers.Begin(f.walker, q.Path, now, stores.Bulk.IsChanging)
 	case f.rangeID != 0:
 		q.Since = stores.Ranges.Add(v.req.Identity.User, q.Path, f.rangeID, now)
 	}
 
-	if !f.children {
+	if !f.children && (kind != bulk.NewNames || !stores.Bulk.IsAwaited(q.Path)) {
 		v.work = stores.BulkWork(v.reader, kind, q.Path, n)
 	}
 

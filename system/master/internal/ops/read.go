@@ -62,6 +62,15 @@ func (v *view) read(op *proto.Operation) *proto.Result {
 			"the results of the batch are too large: send fewer operations at a time"))
 	}
 
+	if list := op.GetListStatus(); list != nil {
+		began := resume(list, v.host.Now())
+		defer func() {
+			if v.sync != nil {
+				v.sync.began = began
+			}
+		}()
+	}
+
 	s := specOf(op)
 	res, err := v.serve(s, op)
 	if v.sync != nil {

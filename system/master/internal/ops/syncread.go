@@ -1,8 +1,8 @@
 package ops
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -77,7 +77,11 @@ func (f freshness) requested(mount *mounttable.Mount) time.Duration {
 
 // query returns the query for the path p in mount.
 func (f freshness) query(p dfs.Path, mount *mounttable.Mount) metasync.Query {
-	return metasync.Query{Path: p, Children: f.children, Interval: cmp.Or(f.requested(mount), f.walk)}
+	q := metasync.Query{Path: p, Children: f.children, Interval: f.requested(mount)}
+	if q.Interval >= 0 { // A walk does not repeat its syncs, however long it takes.
+		q.Interval = max(q.Interval, f.walk)
+	}
+	return q
 }
 
 // syncRequest describes the sync with the under store that an operation needs.
@@ -92,6 +96,7 @@ type syncRequest struct {
 	// that the client waits.
 	awaitsStore bool
 	kind        bulk.Kind // of the work that waits for the sync
+	began       time.Time // when the call of a ListStatus began; zero for other operations
 	// directory is set for the sync of one known entry. It is that entry, or else its parent.
 	directory dfs.Path
 	// repeats means that the operation must be run again even if the sync fails, and may then need
@@ -122,6 +127,10 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 
 	interval := mount.IntervalFor(f.requested(mount))
+	if interval == 0 && f.walk > 0 {
+		q.Since = v.host.Now().Add(-f.walk)
+	}
+
 	want := understore.Revalidation{Query: q, FollowsSymlinks: v.linked}
 	known := true // the namespace has an answer, although perhaps a stale one
 
@@ -146,7 +155,7 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 		return
 	}
 
-	if f.children && (current || interval == 0) {
+	if f.part != nil && (current || interval == 0 || f.part.After != "") {
 		want.Part = f.part
 	}
 
@@ -164,7 +173,8 @@ func (v *view) checkFreshness(p dfs.Path, n *inodestore.Inode, err error, f fres
 	}
 
 	validity := v.validity(q, interval, current)
-	stale := !known || want.RecheckAbsence || validity.Due()
+	awaited := v.leader == nil && kind == bulk.NewNames // Only the leader knows if a program waits for it.
+	stale := !known || want.RecheckAbsence || awaited || validity.Due()
 	if v.leader != nil && !v.uncounted && !v.linked && !f.override && !current && interval >= 0 {
 		v.leader.Stores.CountRead(mount.ID, err == nil && known && stale)
 	}
@@ -337,6 +347,8 @@ func (x *Executor) sync(ctx context.Context, want *syncRequest) (syncResult, err
 
 	var storeErr error
 	switch {
+	case want.Children && !want.began.IsZero():
+		storeErr = x.syncListing(ctx, want, revalidate)
 	case !want.optional:
 		storeErr = revalidate(ctx)
 	case want.directory != "":
@@ -348,7 +360,7 @@ func (x *Executor) sync(ctx context.Context, want *syncRequest) (syncResult, err
 	if storeErr == nil {
 		return syncResult{until: until}, nil
 	}
-	if !want.optional || ctx.Err() != nil {
+	if !want.optional || ctx.Err() != nil || errors.Is(storeErr, errStillListing) {
 		return syncResult{}, storeErr
 	}
 
@@ -378,6 +390,9 @@ func (x *Executor) readSynced(
 ) *proto.Result {
 	for done := []metasync.Target(nil); len(done) < maxSyncs; {
 		synced, err := x.syncInSlot(ctx, want)
+		if errors.Is(err, errStillListing) {
+			return emptyPage(op.GetListStatus(), want.began, x.Host.Now())
+		}
 		if err != nil {
 			return errorResult(err)
 		}

@@ -17,14 +17,15 @@ import (
 // bulk), the later listings of a walk, and the later ranges of one open.
 
 const (
-	// A walker's listings are one call from its walkListings-th on, until it pauses for walkPause
-	// or lists a directory again.
+	// A walker's listings are one call from its walkListings-th on, until it pauses for walkPause,
+	// lists a directory again, or finds another program's change.
 	walkListings = 4
-	walkPause    = 250 * time.Millisecond
+	walkPause    = 100 * time.Millisecond
 
-	// Ranged reads of a file are one open until they pause for rangePause, or repeat the first
-	// range.
+	// Ranged reads of a file are one open for at most maxOpenTime, until they pause for rangePause,
+	// or repeat the first range or the last, as a program does that waits for a change.
 	rangePause     = 2 * time.Second
+	maxOpenTime    = 10 * time.Second
 	maxRangedFiles = 65_536
 )
 
@@ -91,11 +92,13 @@ type walkStep struct {
 type treeWalk struct {
 	began, last time.Time
 	listings    int
+	previous    dfs.Path // the directory of the last listing
 }
 
 // Begin records that a walker starts to list dir. If that is a step of a walk, it returns when the
-// walk began, and otherwise the zero time. The walker 0 never walks.
-func (ws *Walkers) Begin(walker uint64, dir dfs.Path, now time.Time) (began time.Time) {
+// walk began, and otherwise the zero time. The walker 0 never walks. changed reports whether
+// another program has just changed a directory.
+func (ws *Walkers) Begin(walker uint64, dir dfs.Path, now time.Time, changed func(dfs.Path) bool) (began time.Time) {
 	if walker == 0 {
 		return time.Time{}
 	}
@@ -105,13 +108,13 @@ func (ws *Walkers) Begin(walker uint64, dir dfs.Path, now time.Time) (began time
 
 	own, parent := walkStep{walker, dir}, walkStep{walker, dir.Parent()}
 	w := ws.walks.Get(parent)
-	if w == nil || w == ws.walks.Get(own) || now.Sub(w.last).Abs() > walkPause {
+	if w == nil || w == ws.walks.Get(own) || now.Sub(w.last).Abs() > walkPause || changed(w.previous) {
 		w = &treeWalk{began: now}
 	}
 
 	ws.walks.Put(parent, w)
 	ws.walks.Put(own, w)
-	w.last = now
+	w.last, w.previous = now, dir
 	w.listings++
 	if w.listings < walkListings {
 		return time.Time{}
@@ -144,6 +147,7 @@ type rangedFile struct {
 type rangedOpen struct {
 	began, last time.Time
 	first       uint64 // the first range that was read, or 0
+	previous    uint64
 }
 
 // Add records a read of the range with the given ID; see proto.GetStatus.range. If it continues an
@@ -154,7 +158,9 @@ func (rs *RangedReads) Add(user string, p dfs.Path, id uint64, now time.Time) (b
 
 	file := rangedFile{user, p}
 	open := rs.opens.Get(file)
-	if id == dfs.RangesFollow || id == open.first || now.Sub(open.last).Abs() > rangePause {
+	repeats := id == open.first || id == open.previous
+	ended := now.Sub(open.last).Abs() > rangePause || now.Sub(open.began) > maxOpenTime
+	if id == dfs.RangesFollow || repeats || ended {
 		open = rangedOpen{began: now}
 	} else {
 		began = open.began
@@ -163,7 +169,7 @@ func (rs *RangedReads) Add(user string, p dfs.Path, id uint64, now time.Time) (b
 	if open.first == 0 && id != dfs.RangesFollow {
 		open.first = id
 	}
-	open.last = now
+	open.last, open.previous = now, id
 	rs.opens.Put(file, open)
 	return began
 }

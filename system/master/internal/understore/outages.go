@@ -163,7 +163,26 @@ func AsOutage(err error, p dfs.Path) error {
 func (m *Manager) Try(
 	ctx context.Context, mount *mounttable.Mount, limit time.Duration, f func(context.Context) error,
 ) error {
-	if m.hung(mount.ID) {
+	return m.try(ctx, mount, limit, hangThreshold, f)
+}
+
+// Await is Try for a caller that needs the result. It also waits for a store that is merely slow,
+// and returns StoreUnavailable if that hangs.
+func (m *Manager) Await(
+	ctx context.Context, mount *mounttable.Mount, limit time.Duration, f func(context.Context) error,
+) error {
+	err := m.try(ctx, mount, limit, rootProbeTimeout, f)
+	if errors.Is(err, errSilent) {
+		return AsOutage(err, mount.Path)
+	}
+	return err
+}
+
+// try implements Try for a store that counts as hung after the given silence.
+func (m *Manager) try(
+	ctx context.Context, mount *mounttable.Mount, limit, silence time.Duration, f func(context.Context) error,
+) error {
+	if m.silentFor(mount.ID, silence) {
 		return errHung(mount)
 	}
 
@@ -188,11 +207,12 @@ func (m *Manager) Try(
 		done.Set()
 	})
 
-	for !m.wait(ctx, done) {
+	for !m.wait(ctx, done, silence) {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		if answered := m.wait(ctx, m.probe(mount).done); !answered && !done.IsSet() && m.hung(mount.ID) {
+		answered := m.wait(ctx, m.probe(mount).done, hangThreshold)
+		if !answered && !done.IsSet() && m.silentFor(mount.ID, silence) {
 			cancel()
 			return errHung(mount)
 		}
@@ -243,9 +263,9 @@ func (m *Manager) stalledDirectories() []dfs.Path {
 	return slices.Sorted(maps.Keys(m.stalls))
 }
 
-// wait reports whether e is set within hangThreshold.
-func (m *Manager) wait(ctx context.Context, e host.Event) bool {
-	ctx, cancel := m.Host.WithTimeout(ctx, hangThreshold)
+// wait reports whether e is set within limit.
+func (m *Manager) wait(ctx context.Context, e host.Event, limit time.Duration) bool {
+	ctx, cancel := m.Host.WithTimeout(ctx, limit)
 	defer cancel()
 	return e.Wait(ctx) == nil
 }

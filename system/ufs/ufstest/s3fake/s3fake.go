@@ -153,6 +153,13 @@ func (s *Server) Put(key, content string) {
 	s.put(key, []byte(content), "")
 }
 
+// Delete removes an object, as another client would.
+func (s *Server) Delete(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.objects, key)
+}
+
 // Uploads returns the number of incomplete multipart uploads.
 func (s *Server) Uploads() int {
 	s.mu.Lock()
