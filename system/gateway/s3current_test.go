@@ -22,7 +22,6 @@ import (
 func TestS3ListingsAreCurrent(t *testing.T) {
 	f := start(t, 1)
 	store := s3fake.Start(t)
-	direct := s3Client(store.Options()["endpoint"], "key", "secret")
 	f.ok(admin.For(f.root).Mount(f.ctx, admin.Mount{
 		Path: "/remote", URI: "s3://bucket", Shared: true, SyncInterval: dfs.SyncAuto, Options: store.Options(),
 	}))
@@ -50,8 +49,7 @@ func TestS3ListingsAreCurrent(t *testing.T) {
 	for round := range 60 {
 		for _, key := range slices.Sorted(maps.Keys(set)) {
 			if rng.IntN(300) == 0 {
-				_, err := direct.DeleteObject(f.ctx, &s3.DeleteObjectInput{Bucket: new("bucket"), Key: &key})
-				f.ok(err)
+				store.Delete(key)
 				delete(set, key)
 				add()
 			}
@@ -82,6 +80,17 @@ func TestS3ListingsAreCurrent(t *testing.T) {
 			t.Fatalf("round %d, prefix %q, delimiter %q, after %q: %d entries, want %d",
 				round, prefix, delimiter, after, len(got), len(want))
 		}
+	}
+
+	// A known object becomes a prefix.
+	store.Put("table", "x")
+	f.ok(errorOf(get(f.ctx, c, "remote", "table")))
+	store.Delete("table")
+	store.Put("table/part", "x")
+	page, err := c.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new("remote"), Prefix: new("table/")})
+	f.ok(err)
+	if len(page.Contents) != 1 {
+		t.Errorf("the new prefix has %d keys", len(page.Contents))
 	}
 }
 

@@ -111,7 +111,7 @@ func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[P
 		return nil, err
 	}
 	page := Page[Entry]{Items: []Entry{}}
-	opts := []client.ListOption{client.WithResumeAfter(in.After)}
+	opts := []client.ListOption{client.WithResumeAfter(in.After), client.ByWalker(requestOf(ctx).RemoteAddr)}
 	for _, o := range in.options() {
 		opts = append(opts, o)
 	}

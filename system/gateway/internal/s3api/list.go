@@ -94,6 +94,9 @@ func (r *request) list(prefix, delimiter, after string, began time.Time, limit i
 	}
 
 	s, err := r.c.Stat(r.ctx, string(dir), client.AsBulkWork()) // Its listing asks the store.
+	if dfs.IsKind(err, dfs.NotDirectory) || (err == nil && !s.IsDir()) {
+		s, err = r.c.Stat(r.ctx, string(dir)) // The file may have become a directory.
+	}
 	if object.IsAbsent(err) || (err == nil && !s.IsDir()) {
 		return page{}, nil
 	}

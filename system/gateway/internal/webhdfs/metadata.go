@@ -89,7 +89,7 @@ func (r *request) entries(after string, visit func(fileStatus) bool) error {
 		return nil
 	}
 
-	for s, err := range r.c.List(r.ctx, string(dir.Path), client.WithResumeAfter(after)) {
+	for s, err := range r.c.List(r.ctx, string(dir.Path), client.WithResumeAfter(after), client.ByWalker(r.RemoteAddr)) {
 		if err != nil {
 			return err
 		}
