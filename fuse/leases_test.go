@@ -116,6 +116,7 @@ func TestInvalidations(t *testing.T) {
 			m := mountSupervised(t, c, daemonConfig{Masters: masters, ShortTTL: true})
 			dir := m.Root.Join("d")
 			ok(t, c.WriteFile(t.Context(), string(dir.Join("f")), []byte("old"), client.WithParents()))
+			checkContent(t, m.at("d/f"), "old") // The kernel keeps a file that is only looked up for a TTL.
 			m.waitCached("d/f")
 			test(m, dir, dir.Join("f"))
 		})

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -287,14 +288,6 @@ func TestNewFileIsUploadedAfterItsLastClose(t *testing.T) {
 	ok(t, err)
 	ok(t, f.c.WriteFile(t.Context(), "/s3/shared", []byte("x"), client.WithIfVersion(shared.File()),
 		client.WithoutTakeover()))
-
-	// Nor does its end revoke another client's write.
-	file = openRW(t, f.one.point+"/s3/taken", os.O_CREATE)
-	w, err := f.c.Create(t.Context(), "/s3/taken", client.WithOverwrite())
-	ok(t, err, file.Close())
-	_, err = w.Write([]byte("x"))
-	ok(t, w.CloseWithError(err))
-	f.checkObject(t, "taken", []byte("x"))
 }
 
 // TestTreeCostsOneRequestPerEntry checks that names in new directories are not looked up.
@@ -312,5 +305,42 @@ func TestTreeCostsOneRequestPerEntry(t *testing.T) {
 
 	if requests := f.Requests()[before:]; len(requests) > dirs*(1+files)*5/4 {
 		t.Errorf("%d entries took %d requests: %q", dirs*(1+files), len(requests), requests)
+	}
+}
+
+// TestLockFileInBulkWork checks that the loser of a lock learns that from open, even in bulk work.
+func TestLockFileInBulkWork(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	file, _ := f.createInBulk(t, "out")
+	ok(t, file.Close())
+
+	f.Put("out/job.lock", "")
+	_, err := os.OpenFile(f.one.point+"/s3/out/job.lock", os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+	wantErr(t, "open", err, syscall.EEXIST)
+}
+
+// TestMkdirAfterForeignRemoval checks that a directory that the store has lost can be made again.
+func TestMkdirAfterForeignRemoval(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	ok(t, admin.For(f.c).UpdateMount(t.Context(), "/s3", admin.MountUpdate{SyncInterval: new(dfs.SyncAuto)}))
+	f.Put("out/part", "old")
+	checkContent(t, f.one.point+"/s3/out/part", "old")
+
+	f.Delete("out/part")
+	testenv.EventuallyWithin(t, 20*time.Second, "mkdir", func() error { return os.Mkdir(f.one.point+"/s3/out", 0o755) })
+}
+
+// TestRewindBeforeFirstRead checks that the listing that opendir(3) has begun hides no new file.
+func TestRewindBeforeFirstRead(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	dir := f.one.point + "/s3/dir"
+	ok(t, os.Mkdir(dir, 0o755))
+	d, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	ok(t, err)
+	defer d.Close()
+
+	writeFile(t, dir+"/new", "")
+	if names, err := d.Readdirnames(0); len(names) != 1 {
+		t.Errorf("the listing is %q: %v", names, err)
 	}
 }

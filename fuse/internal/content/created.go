@@ -69,7 +69,7 @@ func (h *Handle) uploadIfClosedEmpty(thread uint32) error {
 	if writes := f.env.ThreadWrites; writes != nil {
 		_, name := f.env.Inodes.LastName(f.kernelNode())
 		id := uint64(f.BaseStatus().ID)
-		if writes(thread, name, id) || writes(f.open.creator, name, id) {
+		if writes(thread, name, id) || (thread != f.open.creator && writes(f.open.creator, name, id)) {
 			return nil
 		}
 	}

@@ -91,9 +91,8 @@ func (fl *Flusher) takeOpened() (u *upload) {
 }
 
 // Flush publishes the changes of file. It returns nil and no error if this mount has removed the
-// file, or has no changes to set against another client's write. It returns Stale if another client
-// has removed the file, or if the changes conflict with another client's. It returns DataLost if
-// the upload has failed and the copy has dropped bytes.
+// file, and Stale if another client has, or if the changes conflict with another client's. It
+// returns DataLost if the upload has failed and the copy has dropped bytes.
 func (fl *Flusher) Flush(ctx context.Context, file File) (*Published, error) {
 	streamed, release, err := fl.takeStream(ctx, file.Pending())
 	defer release()
@@ -203,14 +202,8 @@ func (f *flush) replacesBase() bool {
 	return relationOf(ch) == version.Replaces && !ch.HasTail()
 }
 
-// changesNothing reports whether the flush only uploads a new file that has never been written.
-func (f *flush) changesNothing() bool {
-	p := f.file.Pending()
-	return p.Copy.Length() == 0 && !p.Changes.Truncates()
-}
-
 // begin opens a write of the file at its current path. It returns no upload and no error if this
-// mount has removed the file, or leaves it to another client's write.
+// mount has removed the file.
 func (f *flush) begin(ctx context.Context) (*upload, error) {
 	deadline := f.Host.Now().Add(f.wait)
 	for waits, searches := 0, 0; ; {
@@ -223,8 +216,6 @@ func (f *flush) begin(ctx context.Context) (*upload, error) {
 		switch {
 		case err == nil:
 			return &upload{Writer: w, path: place.Path, transferAll: f.transferAll}, nil
-		case dfs.IsKind(err, dfs.Incomplete) && f.changesNothing():
-			return nil, nil // The other client's write puts the file in the under store.
 		case dfs.IsKind(err, dfs.Incomplete):
 			waits++
 			_ = ConflictBackoff.Wait(ctx, f.Host, waits)

@@ -71,7 +71,7 @@ func (n *Node) IsDir() bool { return n.Has(isDir) }
 // Rare holds the fields that only directories and few files need.
 type Rare struct {
 	// LookedUp is the time of the last lookup, while the node lacks NameCached. Revalidated is when
-	// a master was last asked about DIR/.snapshot. ContentLost is when a read in a dataset snapshot
+	// a master was last asked about a directory. ContentLost is when a read in a dataset snapshot
 	// last found the file's object gone. All are in Unix nanoseconds.
 	LookedUp, Revalidated, ContentLost atomic.Int64
 
@@ -81,6 +81,7 @@ type Rare struct {
 	// The table's mutex guards the remaining fields.
 
 	children        index[string, byName] // those that are neither unlinked nor replaced
+	childLinkedAt   uint64                // the table's generation when an entry was last added
 	childUnlinkedAt uint64                // the table's generation when an entry was last removed
 	path            dfs.Path              // valid while pathEpoch is the table's
 	pathEpoch       uint64

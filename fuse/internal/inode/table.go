@@ -258,6 +258,13 @@ func (t *Table) Generation() uint64 {
 	return t.generation
 }
 
+// EntriesChanged reports whether dir has gained or lost a name since the given generation.
+func (t *Table) EntriesChanged(dir *Node, generation uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return max(dir.Rare().childLinkedAt, dir.Rare().childUnlinkedAt) > generation
+}
+
 // Entry is what the cluster reported about a name.
 type Entry struct {
 	Dentry
@@ -469,6 +476,7 @@ func (t *Table) indexLocked(n *Node) {
 	n.linkedAt = t.generation
 	t.markLocked(n)
 	n.parent.EditRare().children.put(n)
+	n.parent.EditRare().childLinkedAt = t.generation
 }
 
 // addNameLocked gives the unlinked node n a name.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -33,6 +34,7 @@ type dirHandle struct {
 	consumed   uint64                          // the number of entries that next has returned
 	pending    *dfs.FileStatus                 // an entry that next returned but that did not fit into the last reply
 	generation uint64                          // the inode table's generation when the listing began
+	opened     time.Time                       // when OpenDir began the listing; zero after the first read
 
 	// replied holds the positions before the last reply and after each of its entries. The kernel
 	// discards the entries that do not fit into the application's buffer, so the next request may
@@ -40,6 +42,9 @@ type dirHandle struct {
 	// removed some since the listing began.
 	replied []position
 }
+
+// maxFirstReadDelay is how long the listing that OpenDir has begun is good for the first read.
+const maxFirstReadDelay = 100 * time.Millisecond
 
 // position is a point in a listing: after count entries, the last of which has the given name.
 type position struct {
@@ -93,6 +98,7 @@ func (fs *FS) OpenDir(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fus
 		if err != nil {
 			return fs.Errno(err)
 		}
+		d.opened = fs.Host.Now()
 	}
 
 	out.Fh = fs.Handles.Add(d, &in.InHeader, n.ID)
@@ -135,6 +141,13 @@ func (fs *FS) list(in *fuse.ReadIn, add addEntry) fuse.Status {
 
 	_ = d.mu.Lock(context.Background()) // That context never ends.
 	defer d.mu.Unlock()
+
+	// A rewinddir(3) before the first read is invisible, and must not get the listing of the open.
+	if !d.opened.IsZero() &&
+		(fs.Host.Now().Sub(d.opened) > maxFirstReadDelay || fs.Inodes.EntriesChanged(d.node, d.generation)) {
+		d.close()
+	}
+	d.opened = time.Time{}
 
 	offset := in.Offset
 	for ; offset < dotEntries; offset++ {

@@ -217,9 +217,12 @@ func (fs *FS) resolve(header *fuse.InHeader, name string, out *fuse.EntryOut, cu
 		}
 
 		var s *dfs.FileStatus
-		if current {
+		switch {
+		case current && fs.mustRecheck(old):
+			s, err = fuseclient.For(c).StatAtLeader(context.Background(), path)
+		case current:
 			s, err = fs.StatCurrent(context.Background(), c, old, path)
-		} else {
+		default:
 			s, err = fs.StatNode(context.Background(), c, old, path, known.Status)
 		}
 
@@ -300,6 +303,23 @@ func (fs *FS) Enter(
 		out.SetAttrTimeout(timeout)
 	}
 	return n, s
+}
+
+// mustRecheck reports whether the lookup of n, which may be nil, must bypass the metadata cache.
+// The kernel looks a known directory up again before a mkdir(2) of its name, which must succeed if
+// the store has lost it. Some programs try that before each file, so once per TTL is enough.
+func (fs *FS) mustRecheck(n *inode.Node) bool {
+	if n == nil || !n.IsDir() || n.InSnapshot() || n.LeadsToSnapshot() {
+		return false
+	}
+
+	now := fs.Host.Now().UnixNano()
+	last := &n.EditRare().Revalidated
+	if time.Duration(now-last.Load()).Abs() < fs.TTL {
+		return false
+	}
+	last.Store(now)
+	return true
 }
 
 // mayBePolled reports whether a program may be waiting, with stat(2), for another machine to change
