@@ -13,12 +13,14 @@ const revalidationFormula = "Revalidation is estimated for each sync interval. A
 	"used, and whose listing has p pages of 1,000 objects, costs min(k, 4p) HEADs, and p LISTs if k > 4p or it is " +
 	"listed. If listing the whole bucket as one such directory takes fewer requests than their sum, that counts " +
 	"instead. A HEAD of an object that Forebay has not seen yet adds a LIST, and each request for a missing object " +
-	"costs both."
+	"costs both. With auto, every listing is paid for, and so is each lookup after a pause of 100 ms."
 
 const (
 	pageEntries = 1000
 	// lookupsPerPage is the number of lookups after which the leader prefers a page of a listing.
 	lookupsPerPage = 4
+	// With dfs.SyncAuto, a lookup after such a pause is no bulk work.
+	bulkPause = 100 * time.Millisecond
 	// These are the approximate sizes of the XML of a listing, and of each of its entries.
 	pageBytes, entryBytes = 300, 300
 )
@@ -36,6 +38,8 @@ type revalidation struct {
 	end    time.Duration
 	used   []*directoryState // in this period
 	total  Traffic
+
+	bulkUntil time.Duration // when the lookups will have paused
 }
 
 type objectState struct {
@@ -92,15 +96,33 @@ func (r *revalidation) add(o trace.Operation) {
 		}
 		object.period = r.period
 	case trace.Read, trace.Stat:
-		r.lookUp(object)
+		if r.interval == dfs.SyncAuto && o.Time >= r.bulkUntil {
+			r.check(object)
+		} else {
+			r.lookUp(object)
+		}
+		r.bulkUntil = o.Time + bulkPause
 	case trace.Write, trace.Append:
 		object.period = r.period
 	case trace.List, trace.ListTree:
 		for _, name := range r.plan.Listed(o) {
-			r.use(r.directory(name)).listed = true
+			d := r.use(r.directory(name))
+			if d.listed && r.interval == dfs.SyncAuto { // endPeriod counts the first listing.
+				r.total.Add(Traffic{Lists: d.pages(), Bytes: d.pages()*pageBytes + d.entries*entryBytes})
+			}
+			d.listed = true
 		}
 	default:
 	}
+}
+
+// check counts a lookup that no listing answers.
+func (r *revalidation) check(object *objectState) {
+	r.total.Add(Traffic{Heads: 1})
+	if object.period == 0 && !object.dir.loaded && !r.bucket.loaded {
+		r.total.Add(Traffic{Lists: 1, Bytes: pageBytes})
+	}
+	object.period = r.period
 }
 
 func (r *revalidation) lookUp(object *objectState) {
