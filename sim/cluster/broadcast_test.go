@@ -159,7 +159,9 @@ func (a *audience) alone(size int64) time.Duration {
 	a.publish(size)
 	took := a.load(1, nil).slowest
 	a.publish(size)
-	return took
+
+	// By chance, the client's own worker may have held the file.
+	return max(took, time.Duration(float64(size)/linkBytes*float64(time.Second)))
 }
 
 // senders returns the workers that have sent data to peers, as the root or as relays.
