@@ -66,7 +66,7 @@ more may be cached.
 An under store can hold entries that have no valid path, such as the S3 key a//b. Each one is
 reported as an error.`,
 		Example: "  forebay fs ls /dataset\n  forebay fs ls -R --json / | jq -r '.[].path'\n  forebay fs ls --sync " +
-			"0s /bucket   # compare with the under store first",
+			"never /bucket   # what Forebay knows, without asking the under store",
 	}
 
 	f := cmd.Flags()

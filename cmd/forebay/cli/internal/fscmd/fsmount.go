@@ -35,7 +35,7 @@ read-only, and keeps the commit that the revision has now. 'forebay fs mounts' s
 A bucket or repository that is mounted with credentials is private to you, until 'forebay fs chmod' or
 the options dir_mode and file_mode give it modes.
 
-Changes that other programs make in the under store become visible within the --sync interval.
+By default, listings and opens see other programs' changes at once, except in bulk work.
 To access Forebay as a local file system, use 'forebay mount' instead.`,
 		Example: `  forebay fs mount /nfs file:///mnt/nfs
   forebay fs mount /bucket s3://bucket/prefix -O access_key=K -O secret_key_file=/etc/forebay/secret

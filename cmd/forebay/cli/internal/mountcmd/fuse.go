@@ -60,8 +60,8 @@ then, so are those writes. "forebay umount" waits for the uploads.
 
 The mounts of one cluster see each other's writes when they next open the file, and share
 their file locks (flock, fcntl). Mounts of a STORE share nothing but the store, even on one
-machine: they see each other's writes within the --sync interval, and their locks do not
-exclude each other.
+machine. They too see each other's writes at the next open, except in bulk work such as an
+epoch, but their locks do not exclude each other.
 
 A lock costs about 20 µs. If only this mount uses a database, --local-locks leaves locking to
 the kernel, which is faster.
