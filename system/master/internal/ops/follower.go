@@ -150,7 +150,6 @@ func (f *Follower) queryOf(op *proto.Operation) (_ followerQuery, needed bool) {
 	var how freshness
 	if get := op.GetGetStatus(); get != nil {
 		path = get.Path
-		how = statusFreshness(get, true)
 	} else if list := op.GetListStatus(); list != nil && isFirstPage(list) {
 		path = list.Path
 		how = listFreshness(list)
@@ -164,6 +163,11 @@ func (f *Follower) queryOf(op *proto.Operation) (_ followerQuery, needed bool) {
 	mount, _ := f.state.Mounts().Resolve(p)
 	if mount == nil {
 		return followerQuery{}, false
+	}
+
+	if get := op.GetGetStatus(); get != nil {
+		n, _, _, _ := f.state.Peek(p)
+		how = statusFreshness(get, n, true)
 	}
 
 	q := followerQuery{how.query(p, mount), how.needsCurrent(mount)}

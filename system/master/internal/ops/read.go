@@ -108,7 +108,7 @@ func getStatus(v *view, op *proto.GetStatus) (*proto.Result, error) {
 	v.reveals = coherence.Read{Path: op.Path}
 	n, err := v.state.Status(v.reader, v.req, p)
 	if !op.OnlyKnown {
-		v.checkFreshness(p, n, err, statusFreshness(op, v.leader == nil))
+		v.checkFreshness(p, n, err, statusFreshness(op, n, v.leader == nil))
 	}
 
 	// Block locations cannot be leased, because they are not in the inode.

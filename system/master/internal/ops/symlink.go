@@ -189,7 +189,7 @@ func (v *view) readResolved(s *spec, r resolved) *proto.Result {
 	var f freshness
 	if get := r.op.GetGetStatus(); get != nil {
 		get.MaxAgeNs = cmp.Or(get.LinkedMaxAgeNs, get.MaxAgeNs)
-		f = statusFreshness(get, v.leader == nil)
+		f = statusFreshness(get, nil, v.leader == nil)
 		if r.summary != nil {
 			get.StreamId = 0
 		}

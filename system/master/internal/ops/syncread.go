@@ -44,10 +44,11 @@ type freshness struct {
 	maxAge       time.Duration  // see GetStatus.max_age_ns
 }
 
-// statusFreshness returns the freshness of op. A follower cannot wait for a sync, so it answers a
-// plain stat of a known entry as it would for bulk work. Opens follow links or come from a cache.
-func statusFreshness(op *proto.GetStatus, atFollower bool) freshness {
-	plain := !op.Follow && !op.TrustListing && op.Range == 0
+// statusFreshness returns the freshness of op, whose entry is n or nil. A follower cannot wait for a
+// sync, so it answers a stat that is no open as it would for bulk work. Opens are of files, and
+// follow links or come from a cache.
+func statusFreshness(op *proto.GetStatus, n *inodestore.Inode, atFollower bool) freshness {
+	plain := (n != nil && n.IsDir()) || (!op.Follow && !op.TrustListing && op.Range == 0)
 	return freshness{
 		override: op.SyncOverride, interval: time.Duration(op.SyncInterval), trustListing: op.TrustListing,
 		bulk: op.Bulk || (atFollower && plain), rangeID: op.Range, maxAge: time.Duration(op.MaxAgeNs),
