@@ -10,6 +10,7 @@ linters:
     - copyloopvar
     - errcheck
     - forbidigo
+    - gocritic
     - govet
     - ineffassign
     - lll
@@ -21,6 +22,9 @@ linters:
       forbid:
         - pattern: ^(unix|syscall)\.Mmap$
           msg: a page fault on its own mount can freeze the test process, so use mapFile
+    gocritic:
+      disable-all: true
+      enabled-checks: [initClause]
     lll:
       line-length: 120
       tab-width: 4

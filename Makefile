@@ -17,7 +17,7 @@ INSTALL := .ci/install
 GOLANGCI  := $(BIN)/golangci-lint-v2.16.0
 BUF       := $(BIN)/buf-1.66.0
 CSI_SANITY := $(BIN)/csi-sanity-v5.7.0
-PROTOGEN  := $(addprefix $(BIN)/,protogen protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
+PROTOGEN  := $(BUF) $(addprefix $(BIN)/,strictproto protoc-gen-go protoc-gen-go-grpc protoc-gen-go-vtproto)
 
 # Everything is built as a release is: see docs/design/testing.md. make lint runs go vet, so go test need not.
 # Only debuggers need DWARF, which slows the compiler and the linker. CI uses no cached results of tests.
@@ -78,15 +78,14 @@ test-times: $(BIN)/gotestsum ## List the slow tests of the last make test, or of
 	$(if $(wildcard $(BIN)/$(OF).json),,$(error there are no times yet: run make $(OF) first))
 	@$(BIN)/gotestsum tool slowest --jsonfile $(BIN)/$(OF).json --threshold 2s
 
-lint: proto-check proto-breaking $(GOLANGCI) $(BIN)/prose $(BIN)/style $(BIN)/realtime ## Run golangci-lint, and check words, layout, tests and generated code.
-	$(BIN)/prose
-	$(BIN)/style
+lint: proto-check proto-breaking $(GOLANGCI) $(BIN)/realtime ## Run golangci-lint, ruff and mypy, and check the tests and generated code. Needs Python.
+	.ci/lint-python $(BIN)/python-lint
 	$(BIN)/realtime
 	$(GOLANGCI) run ./...
 	cd $(TOOLS) && $(GOLANGCI) run ./... && $(GO) test ./...
 
-fmt: $(BIN)/style ## Fix the layout of the code as make lint wants it.
-	$(BIN)/style -fix
+fmt: $(GOLANGCI) ## Format the Go code.
+	$(GOLANGCI) fmt ./...
 
 docs: ## Regenerate docs/reference.
 	$(GO) test -count=1 ./docs -update
@@ -94,12 +93,14 @@ docs: ## Regenerate docs/reference.
 costs: ## Rewrite the cells of docs/reference/costs.md that have changed. Needs root and /dev/fuse.
 	CI=true $(GO) test -count=1 -timeout 30m -v -tags e2e ./bench/costs -update
 
+GENERATE_PROTO = PATH="$(BIN):$$PATH" .ci/generate-proto $(BUF)
+
 proto: $(PROTOGEN) ## Regenerate the Go code of the protocol, and its description for Python.
-	$(BIN)/protogen system/proto $(BIN)
+	$(GENERATE_PROTO) system/proto
 	mv system/proto/forebay.binpb $(PYTHON_SDK)
 
 proto-check: $(PROTOGEN) ## Check that the generated protocol code is up to date.
-	@d=$$(mktemp -d) && trap 'rm -rf $$d' EXIT && cp system/proto/*.proto $$d && $(BIN)/protogen $$d $(BIN) && \
+	@d=$$(mktemp -d) && trap 'rm -rf $$d' EXIT && $(GENERATE_PROTO) $$d && \
 	for f in $$d/*.pb.go $$d/*.binpb; do \
 	  cmp -s $$f system/proto/$$(basename $$f) || cmp -s $$f $(PYTHON_SDK)/$$(basename $$f) || \
 	  { echo "$$(basename $$f) is out of date: run make proto"; exit 1; }; \
@@ -374,7 +375,7 @@ paper: ## Build paper/forebay.pdf with the numbers and figures in results/. Inst
 
 # Tools.
 
-$(BIN)/protogen $(BIN)/prose $(BIN)/style $(BIN)/realtime $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
+$(BIN)/strictproto $(BIN)/realtime $(BIN)/simcover: $(TOOLS)/go.mod $(wildcard $(TOOLS)/*/*.go)
 	cd $(TOOLS) && $(GO) build -o $@ ./$(@F)
 $(BIN)/protoc-gen-go: $(TOOLS)/go.mod
 	cd $(TOOLS) && $(GO) build -o $@ google.golang.org/protobuf/cmd/protoc-gen-go
