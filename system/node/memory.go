@@ -2,6 +2,7 @@ package node
 
 import (
 	"math"
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -25,7 +26,7 @@ const (
 // tuneMemory configures the garbage collector for a process that runs only a master. GOGC and
 // GOMEMLIMIT in the environment take precedence.
 func tuneMemory(c *config.Master) {
-	if before := debug.SetGCPercent(masterGCPercent); before != defaultGCPercent {
+	if before := debug.SetGCPercent(masterGCPercent); before != defaultGCPercent || os.Getenv("GOGC") != "" {
 		debug.SetGCPercent(before)
 	} else {
 		afterCollection(&gcSentinel{percent: masterGCPercent})
