@@ -185,7 +185,7 @@ func TestSlowListing(t *testing.T) {
 			}
 
 			if emptyPages == 0 || len(res.Entries) == 0 || res.Entries[0].Path != d.paths[0] {
-				t.Errorf("with the interval %v: %d empty pages, then %d entries", interval, emptyPages, len(res.Entries))
+				t.Errorf("interval %v: %d empty pages, then %d entries", interval, emptyPages, len(res.Entries))
 			}
 			if _, lists := d.bucket.requests(); lists > 45 { // Probes of the store take the rest.
 				t.Errorf("with the interval %v, 30 pages took %d requests", interval, lists)

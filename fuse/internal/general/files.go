@@ -100,7 +100,8 @@ func claimName(c *client.Client, s *dfs.FileStatus, w *client.Writer) (*dfs.File
 	}
 
 	// This fails if the winner's object has replaced the file already.
-	_ = c.Remove(context.Background(), string(s.Path), client.RemoveOptions{CacheOnly: true, Force: true, Only: s.File()})
+	onlyOurs := client.RemoveOptions{CacheOnly: true, Force: true, Only: s.File()}
+	_ = c.Remove(context.Background(), string(s.Path), onlyOurs)
 	if dfs.IsKind(err, dfs.Stale) { // A sync has found that object first.
 		return nil, dfs.Errorf(dfs.AlreadyExists, "create", string(s.Path), "another program has created it")
 	}

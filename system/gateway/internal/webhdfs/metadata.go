@@ -89,7 +89,8 @@ func (r *request) entries(after string, visit func(fileStatus) bool) error {
 		return nil
 	}
 
-	for s, err := range r.c.List(r.ctx, string(dir.Path), client.WithResumeAfter(after), client.ByWalker(r.RemoteAddr)) {
+	walker := client.ByWalker(r.RemoteAddr)
+	for s, err := range r.c.List(r.ctx, string(dir.Path), client.WithResumeAfter(after), walker) {
 		if err != nil {
 			return err
 		}

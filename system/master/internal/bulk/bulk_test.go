@@ -16,9 +16,7 @@ type job struct {
 	files int64
 }
 
-func runJob(t *testing.T, name string, files int64, body func(*testing.T, job)) {
-	testenv.RunVirtual(t, name, func(t *testing.T) { body(t, job{New(host.NewReal()), files}) })
-}
+func newJob(files int64) job { return job{New(host.NewReal()), files} }
 
 func (j job) use(kind Kind, format string, args ...any) Work {
 	time.Sleep(time.Millisecond)
@@ -37,13 +35,15 @@ func (j job) epoch(n int) (checked int) {
 }
 
 func TestEpochs(t *testing.T) {
-	runJob(t, "only its first files are checked", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "only its first files are checked", func(t *testing.T) {
+		j := newJob(50_000)
 		if checked := j.epoch(30_000); checked != minNames-1 {
 			t.Errorf("%d files were checked", checked)
 		}
 	})
 
-	runJob(t, "its neighbors and missing names are checked", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "its neighbors and missing names are checked", func(t *testing.T) {
+		j := newJob(50_000)
 		for i := range 100 {
 			j.epoch(100)
 			if j.use(Reads, "/m/run/shard%d", i%4).ID != 0 {
@@ -55,13 +55,15 @@ func TestEpochs(t *testing.T) {
 		}
 	})
 
-	runJob(t, "a small tree is always checked", minFiles-1, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "a small tree is always checked", func(t *testing.T) {
+		j := newJob(minFiles - 1)
 		if checked := j.epoch(1000); checked != 1000 {
 			t.Errorf("%d files were checked", checked)
 		}
 	})
 
-	runJob(t, "a directory that has changed is checked for a while", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "a directory that has changed is checked for a while", func(t *testing.T) {
+		j := newJob(50_000)
 		j.epoch(100)
 		j.Changed(Reads, "/m/data/7")
 		if checked := j.epoch(1000); checked != 1000/50 {
@@ -74,7 +76,8 @@ func TestEpochs(t *testing.T) {
 		}
 	})
 
-	runJob(t, "it ends without proof", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "it ends without proof", func(t *testing.T) {
+		j := newJob(50_000)
 		j.epoch(100)
 		for range proofLifetime / (pause / 2) {
 			time.Sleep(pause / 2)
@@ -85,7 +88,8 @@ func TestEpochs(t *testing.T) {
 		}
 	})
 
-	runJob(t, "an ancestor that qualified by chance gives way", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "an ancestor that qualified by chance gives way", func(t *testing.T) {
+		j := newJob(50_000)
 		for i := range minNames {
 			j.use(Reads, "/m/config%d", i)
 		}
@@ -97,7 +101,8 @@ func TestEpochs(t *testing.T) {
 }
 
 func TestPauses(t *testing.T) {
-	runJob(t, "the next name is checked", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "the next name is checked", func(t *testing.T) {
+		j := newJob(50_000)
 		j.epoch(100)
 		time.Sleep(pause)
 		for range 2 { // A mount looks it up, and then opens it.
@@ -110,7 +115,8 @@ func TestPauses(t *testing.T) {
 		}
 	})
 
-	runJob(t, "a small tree is listed again", smallTreeFiles, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "a small tree is listed again", func(t *testing.T) {
+		j := newJob(smallTreeFiles)
 		j.epoch(100)
 		before := j.use(Reads, "/m/data/1/1")
 		time.Sleep(pause)
@@ -121,7 +127,8 @@ func TestPauses(t *testing.T) {
 		}
 	})
 
-	runJob(t, "neither a lease nor a slow store is one", 50_000, func(t *testing.T, j job) {
+	testenv.RunVirtual(t, "neither a lease nor a slow store is one", func(t *testing.T) {
+		j := newJob(50_000)
 		j.epoch(minNames)
 		j.Leased("/m/data/1/1", "/m")
 		time.Sleep(leaseTime)
@@ -140,7 +147,8 @@ func TestPauses(t *testing.T) {
 // TestNewTrees checks that a narrow tree is bulk work only if the job has made it.
 func TestNewTrees(t *testing.T) {
 	for _, created := range []bool{false, true} {
-		runJob(t, fmt.Sprint(created), 0, func(t *testing.T, j job) {
+		testenv.RunVirtual(t, fmt.Sprint(created), func(t *testing.T) {
+			j := newJob(0)
 			if created {
 				j.Created("/m/x")
 			}

@@ -46,7 +46,8 @@ func (x *Executor) syncListing(ctx context.Context, want *syncRequest, revalidat
 func emptyPage(op *proto.ListStatus, began, now time.Time) *proto.Result {
 	if now.Sub(began) > understore.OperationTimeout {
 		return errorResult(dfs.Errorf(dfs.UnderStore, "list", op.Path,
-			"the under store has not listed it in %v: try 'forebay fs load --metadata-only'", understore.OperationTimeout))
+			"the under store has not listed it in %v: try 'forebay fs load --metadata-only'",
+			understore.OperationTimeout))
 	}
 
 	return &proto.Result{
