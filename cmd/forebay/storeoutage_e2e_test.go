@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -192,8 +193,11 @@ func testMountOutlivesStore(c *outageCluster, fail func(over <-chan struct{}) *s
 	c.store.Requests()
 	began := time.Now()
 	time.Sleep(2 * outageTimeout)
-	// The master and the worker each probe once a second, and minio-go sends a request twice.
-	if requests := c.store.Requests(); float64(len(requests)) > 10+4*time.Since(began).Seconds() {
+	// The master and the worker each probe once a second, and minio-go sends a request twice. Each
+	// part that the outage has interrupted is retried too, and their number is a matter of chance.
+	isPart := func(request string) bool { return strings.HasPrefix(request, "PUT large/begun?partNumber") }
+	requests := slices.DeleteFunc(c.store.Requests(), isPart)
+	if float64(len(requests)) > 10+4*time.Since(began).Seconds() {
 		c.Errorf("%d requests in %v: %v", len(requests), time.Since(began), requests)
 	}
 
