@@ -13,14 +13,22 @@ const revalidationFormula = "Revalidation is estimated for each sync interval. A
 	"used, and whose listing has p pages of 1,000 objects, costs min(k, 4p) HEADs, and p LISTs if k > 4p or it is " +
 	"listed. If listing the whole bucket as one such directory takes fewer requests than their sum, that counts " +
 	"instead. A HEAD of an object that Forebay has not seen yet adds a LIST, and each request for a missing object " +
-	"costs both. With auto, every listing is paid for, and so is each lookup after a pause of 100 ms."
+	"costs both. With auto, every listing is paid for, and so is each lookup after a pause of 100 ms, within 10 s " +
+	"of a write in its directory, or in a log of fewer than 150 objects. A tree of up to 2,000 objects is " +
+	"listed again after a pause."
 
 const (
 	pageEntries = 1000
 	// lookupsPerPage is the number of lookups after which the leader prefers a page of a listing.
 	lookupsPerPage = 4
-	// With dfs.SyncAuto, a lookup after such a pause is no bulk work.
-	bulkPause = 100 * time.Millisecond
+	// With dfs.SyncAuto, a lookup is no bulk work after a pause, soon after a write in its directory,
+	// or among few objects.
+	bulkPause      = 100 * time.Millisecond
+	settleTime     = 10 * time.Second
+	minBulkObjects = 150
+	// Fewer directories are each a tree of their own. A small tree is listed again after a pause.
+	minBulkDirectories = 8
+	smallTreeObjects   = 2000
 	// These are the approximate sizes of the XML of a listing, and of each of its entries.
 	pageBytes, entryBytes = 300, 300
 )
@@ -38,8 +46,6 @@ type revalidation struct {
 	end    time.Duration
 	used   []*directoryState // in this period
 	total  Traffic
-
-	bulkUntil time.Duration // when the lookups will have paused
 }
 
 type objectState struct {
@@ -50,11 +56,19 @@ type objectState struct {
 type directoryState struct {
 	entries int64
 	loaded  bool // a listing has shown all its objects
+	work    bulkState
 
 	// These describe the period of its last use.
 	period          int
 	lookups, unseen int64
 	listed          bool
+}
+
+// bulkState describes the lookups in a tree.
+type bulkState struct {
+	until   time.Duration // when they will have paused
+	paused  bool          // the last one came after a pause
+	settled time.Duration // settleTime after the last write
 }
 
 func newRevalidation(plan *trace.Plan, interval time.Duration) *revalidation {
@@ -96,24 +110,44 @@ func (r *revalidation) add(o trace.Operation) {
 		}
 		object.period = r.period
 	case trace.Read, trace.Stat:
-		if r.interval == dfs.SyncAuto && o.Time >= r.bulkUntil {
+		if r.interval == dfs.SyncAuto && !r.inBulk(object.dir, o.Time) {
 			r.check(object)
 		} else {
 			r.lookUp(object)
 		}
-		r.bulkUntil = o.Time + bulkPause
 	case trace.Write, trace.Append:
+		object.dir.work.settled = o.Time + settleTime
 		object.period = r.period
 	case trace.List, trace.ListTree:
 		for _, name := range r.plan.Listed(o) {
 			d := r.use(r.directory(name))
 			if d.listed && r.interval == dfs.SyncAuto { // endPeriod counts the first listing.
-				r.total.Add(Traffic{Lists: d.pages(), Bytes: d.pages()*pageBytes + d.entries*entryBytes})
+				r.total.Add(d.listing())
 			}
 			d.listed = true
 		}
 	default:
 	}
+}
+
+// inBulk reports whether a lookup in d is bulk work, and counts the listing that this may need.
+func (r *revalidation) inBulk(d *directoryState, now time.Duration) bool {
+	tree := &r.bucket
+	if len(r.directories) < minBulkDirectories {
+		tree = d
+	}
+
+	resumed := tree.work.paused
+	tree.work.paused = now >= tree.work.until
+	tree.work.until = now + bulkPause
+	if tree.work.paused || now < d.work.settled || len(r.objects) < minBulkObjects {
+		return false
+	}
+
+	if resumed && tree.entries <= smallTreeObjects {
+		r.total.Add(tree.listing())
+	}
+	return true
 }
 
 // check counts a lookup that no listing answers.
@@ -141,7 +175,7 @@ func (r *revalidation) lookUp(object *objectState) {
 // use adds a directory to the current period, and returns it.
 func (r *revalidation) use(d *directoryState) *directoryState {
 	if d.period != r.period {
-		*d = directoryState{entries: d.entries, loaded: d.loaded, period: r.period}
+		*d = directoryState{entries: d.entries, loaded: d.loaded, work: d.work, period: r.period}
 		r.used = append(r.used, d)
 	}
 	return d
@@ -170,6 +204,10 @@ func (r *revalidation) endPeriod() {
 }
 
 func (d *directoryState) pages() int64 { return max(divideUp(d.entries, pageEntries), 1) }
+
+func (d *directoryState) listing() Traffic {
+	return Traffic{Lists: d.pages(), Bytes: d.pages()*pageBytes + d.entries*entryBytes}
+}
 
 func (d *directoryState) needsListing() bool {
 	return d.listed || d.lookups > lookupsPerPage*d.pages()

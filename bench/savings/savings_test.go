@@ -86,15 +86,16 @@ func TestRevalidation(t *testing.T) {
 		sync         time.Duration
 		heads, lists int64
 	}{
-		"few objects":       {requests(0, "get", 1, 3) + requests(5, "get", 1, 3), time.Minute, 3, 3},
-		"a second interval": {requests(0, "get", 1, 3) + requests(60, "get", 1, 3), time.Minute, 6, 3},
-		"never":             {requests(0, "get", 1, 3) + requests(900, "get", 1, 3), dfs.SyncNever, 3, 3},
-		"always":            {requests(0, "get", 1, 1) + requests(0, "get", 1, 1), 0, 2, 1},
-		"auto with pauses":  {"0,get,a,1\n300,get,a,1\n500,get,a,1\n", dfs.SyncAuto, 3, 1},
-		"auto lists again":  {"0,list,d0,\n1,list,d0,\n", dfs.SyncAuto, 0, 2},
-		"a directory":       {requests(0, "get", 1, 100) + requests(60, "get", 1, 100), time.Minute, 8, 6},
-		"a listing":         {"0,list,d0,\n" + requests(60, "get", 1, 2), time.Minute, 2, 1},
-		"many directories":  {requests(0, "get", 100, 2) + requests(60, "get", 100, 2), time.Minute, 80, 60},
+		"few objects":        {requests(0, "get", 1, 3) + requests(5, "get", 1, 3), time.Minute, 3, 3},
+		"a second interval":  {requests(0, "get", 1, 3) + requests(60, "get", 1, 3), time.Minute, 6, 3},
+		"never":              {requests(0, "get", 1, 3) + requests(900, "get", 1, 3), dfs.SyncNever, 3, 3},
+		"always":             {requests(0, "get", 1, 1) + requests(0, "get", 1, 1), 0, 2, 1},
+		"auto with pauses":   {"0,get,a,1\n300,get,a,1\n500,get,a,1\n", dfs.SyncAuto, 3, 1},
+		"auto after a write": {"0,put,a,1\n5,get,a,1\n5,get,a,1\n5,get,a,1\n", dfs.SyncAuto, 3, 0},
+		"auto lists again":   {"0,list,d0,\n1,list,d0,\n", dfs.SyncAuto, 0, 2},
+		"a directory":        {requests(0, "get", 1, 100) + requests(60, "get", 1, 100), time.Minute, 8, 6},
+		"a listing":          {"0,list,d0,\n" + requests(60, "get", 1, 2), time.Minute, 2, 1},
+		"many directories":   {requests(0, "get", 100, 2) + requests(60, "get", 100, 2), time.Minute, 80, 60},
 	} {
 		r, err := analyze(t, "time,op,key,size\n"+test.log+others.String(),
 			Config{CacheBytes: []int64{gigabyte}, SyncInterval: test.sync})
