@@ -4,6 +4,7 @@ package fuse
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -258,6 +259,31 @@ func TestExclusiveCreateHasOneWinner(t *testing.T) {
 
 		wantErr(t, "close after writing "+ours, file.Close(), syscall.EEXIST)
 		f.checkObject(t, key, []byte("12"))
+	}
+}
+
+// TestLoserLearnsAfterSync is the same for a rival's object that a listing finds before the close.
+func TestLoserLearnsAfterSync(t *testing.T) {
+	f := newBucketFixture(t, Options{})
+	for i, c := range []struct {
+		ours, theirs string
+		stat         bool // which moves the open file to their version
+	}{{"", "", false}, {"", "", true}, {"", "2", false}, {"", "2", true}, {"1", "", false}, {"1", "2", true}} {
+		file, key := f.createInBulk(t, fmt.Sprint(i))
+		f.Put(key, c.theirs)
+		for _, err := range f.c.List(t.Context(), fmt.Sprint("/s3/", i), client.WithSyncInterval(0)) {
+			ok(t, err)
+		}
+		if c.stat {
+			_, _ = os.ReadFile(file.Name())
+			_, _ = file.Stat()
+		}
+
+		_, err := file.WriteString(c.ours)
+		if errors.Join(err, file.Close()) == nil {
+			t.Errorf("%+v: both have won", c)
+		}
+		f.checkObject(t, key, []byte(c.theirs))
 	}
 }
 

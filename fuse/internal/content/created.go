@@ -3,6 +3,7 @@ package content
 import (
 	"syscall"
 
+	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -56,12 +57,15 @@ func (f *File) awaitsContent() bool {
 }
 
 // uploadIfClosedEmpty makes the next flush upload a file that awaitsContent, unless its creator or
-// the thread that closes h can still write it.
+// the thread that closes h can still write it. It fails if the file hasLostName.
 func (h *Handle) uploadIfClosedEmpty(thread uint32) error {
 	f := h.file
 	f.lock()
 	defer f.unlock()
 
+	if f.open != nil && h.writable && f.hasLostName(f.BaseStatus()) {
+		return f.giveUpName()
+	}
 	if !f.awaitsContent() {
 		return nil
 	}
@@ -99,7 +103,9 @@ func (h *Handle) markUnwrittenDirty() error {
 
 	ctx, cancel := f.env.quickly()
 	defer cancel()
-	if s, err := f.open.base.Current(ctx); dfs.IsKind(err, dfs.Stale) || (err == nil && !isUnwritten(s)) {
+	s, err := f.open.base.Current(ctx)
+	overtaken := dfs.IsKind(err, dfs.Stale) || (err == nil && !isUnwritten(s))
+	if overtaken && f.open.exclusive != own.File() { // With O_EXCL, the flush finds out who has won.
 		return nil // It has been removed, written or uploaded since it was opened.
 	}
 
@@ -119,13 +125,31 @@ func (t flushedFile) NameTaken() error {
 	f, o := t.f, t.f.open
 	switch f.BaseStatus().File() {
 	case o.exclusive:
-		f.env.Log.Error("another program has created a file that was opened with O_EXCL", "file", f.name())
-		f.setAside()
-		return dfs.Errorf(dfs.AlreadyExists, "create", f.name(), "another program has created it in the under store")
+		return f.giveUpName()
 	case o.emptied:
 		o.draft.changes.DiscardBaseIfCovered(o.draft.copy.Length())
 	}
 	return nil
+}
+
+// hasLostName reports whether s, a version of the file, is an object that another writer has stored
+// after an open with O_EXCL that did not claim the name, and before its first flush. changing is held.
+func (f *File) hasLostName(s *dfs.FileStatus) bool {
+	return f.open.exclusive.Version == 1 && s.Version > 1 && s.Persist == dfs.Persisted && !s.NeverSynced
+}
+
+// giveUpName returns the error for the loser of an exclusive create, and sets aside what it has
+// written. changing is held.
+func (f *File) giveUpName() error {
+	o := f.open
+	o.exclusive, o.created = dfs.FileVersion{}, dfs.FileVersion{}
+	f.env.Log.Error("another program has created a file that was opened with O_EXCL", "file", f.name())
+	if f.isDirty() && o.draft.copy.Length() > 0 {
+		f.setAside()
+	} else if f.isDirty() {
+		f.markFlushed(nil, version.Lineage{})
+	}
+	return dfs.Errorf(dfs.AlreadyExists, "create", f.name(), "another program has created it in the under store")
 }
 
 // replacesRivals reports whether the changes are the first of a file that this mount has created

@@ -163,6 +163,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 	}
 
 	old := o.base
+	o.exclusive = dfs.FileVersion{}
 	d.changes, d.refusal = merge.Changes{}, nil
 	o.flushedLength = d.copy.Length()
 	if d.streamed { // Its pause has ended.
@@ -227,6 +228,10 @@ func (t flushedFile) SetAttempt(a merge.Attempt) {
 
 func (t flushedFile) Merge(s *dfs.FileStatus, concurrent bool) error {
 	f := t.f
+	if f.hasLostName(s) && f.open.draft.changes.Attempt.Version == 0 { // Otherwise s may be its own upload.
+		return errors.Join(merge.ErrConflict, f.giveUpName())
+	}
+
 	err := f.merge(s, concurrent || f.replacesRivals(), showIfAllowed)
 	if !errors.Is(err, merge.ErrConflict) {
 		return err
