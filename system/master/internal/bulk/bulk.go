@@ -37,9 +37,11 @@ const (
 	proofLifetime = 10 * time.Second
 	maxUses       = 1024
 
-	// A tree of fewer files is never read in bulk. Most checkpoints are smaller, and a job may load
-	// one again at any pace.
-	minFiles = 150
+	// A tree of fewer known files is never read in bulk. Most checkpoints are smaller, and a job may
+	// load one again at any pace. New names in it are bulk work only in the directories that are
+	// being filled.
+	minFiles   = 150
+	maxFillGap = 20 * time.Millisecond
 	// A tree of up to smallTreeFiles costs about as much to list as one name does to check. So its
 	// work relies only on listings from after its last pause.
 	smallTreeFiles = 2000
@@ -119,6 +121,7 @@ type directory struct {
 	proven  time.Time
 	leased  time.Time // the last proof on which a client has got a lease
 	small   bool
+	tiny    bool     // it had fewer than minFiles at the last look
 	checked dfs.Path // the first name after the last pause
 }
 
@@ -145,12 +148,14 @@ func (d *Detector) Use(kind Kind, p dfs.Path, tree Tree) Work {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 
-	if within(now, d.get(kind, p.Parent()).changed, settleTime) {
+	parent := d.get(kind, p.Parent())
+	if within(now, parent.changed, settleTime) {
 		return Work{}
 	}
 
+	idle := !within(now, parent.lastUse, maxFillGap)
 	if dir, entry := d.outermostWork(kind, p, tree.Root, now); dir != nil {
-		return d.extend(kind, dir, entry, p, tree, now)
+		return dir.limit(kind, d.extend(kind, dir, entry, p, tree, now), entry.Parent(), idle, tree, now)
 	}
 
 	for entry := p; entry != tree.Root; entry = entry.Parent() {
@@ -162,7 +167,7 @@ func (d *Detector) Use(kind Kind, p dfs.Path, tree Tree) Work {
 		dir.lastUse = now
 		if dir.add(entry, p) && dir.prove(kind, entry.Parent(), tree, now) {
 			d.begin(dir, now)
-			return dir.work
+			return dir.limit(kind, dir.work, entry.Parent(), idle, tree, now)
 		}
 	}
 	return Work{}
@@ -214,6 +219,24 @@ func (d *Detector) extend(kind Kind, dir *directory, entry, p dfs.Path, tree Tre
 	return work
 }
 
+// limit returns what remains of work, which is that of the directory at p, if its tree is tiny. idle
+// means that the use is the first in its own directory for maxFillGap.
+func (dir *directory) limit(kind Kind, work Work, p dfs.Path, idle bool, tree Tree, now time.Time) Work {
+	if dir.tiny {
+		files, _ := tree.Files(p)
+		dir.tiny = files < minFiles
+	}
+
+	switch {
+	case !dir.tiny || work.ID == 0:
+	case kind == Reads: // It relies on no earlier sync, but may get the listings that show a larger tree.
+		return Work{ID: work.ID, Since: now}
+	case idle:
+		return Work{}
+	}
+	return work
+}
+
 // begin gives the work of dir a new identity.
 func (d *Detector) begin(dir *directory, now time.Time) {
 	d.lastID++
@@ -246,7 +269,7 @@ func (dir *directory) prove(kind Kind, p dfs.Path, tree Tree, now time.Time) boo
 	}
 
 	dir.proven = now
-	dir.small = files <= smallTreeFiles
+	dir.small, dir.tiny = files <= smallTreeFiles, files < minFiles
 	return true
 }
 
@@ -314,9 +337,10 @@ func (d *Detector) IsAwaited(p dfs.Path) bool {
 
 // Created records that Forebay has made the directory p.
 func (d *Detector) Created(p dfs.Path) {
+	now := d.h.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.directories[NewNames].Put(p, &directory{created: true})
+	d.directories[NewNames].Put(p, &directory{created: true, lastUse: now})
 }
 
 // within reports whether t is less than limit ago. A clock that was set back makes it false.

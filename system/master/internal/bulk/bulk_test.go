@@ -13,15 +13,18 @@ import (
 // job uses names in a mount at /m, in which every directory has the same number of files.
 type job struct {
 	*Detector
-	files int64
+	files    int64
+	unlisted bool
 }
 
-func newJob(files int64) job { return job{New(host.NewReal()), files} }
+func newJob(files int64) job { return job{Detector: New(host.NewReal()), files: files} }
 
 func (j job) use(kind Kind, format string, args ...any) Work {
 	time.Sleep(time.Millisecond)
-	tree := Tree{Root: "/m", Files: func(dfs.Path) (int64, bool) { return j.files, true }}
-	return j.Use(kind, dfs.Path(fmt.Sprintf(format, args...)), tree)
+	tree := Tree{Root: "/m", Files: func(dfs.Path) (int64, bool) { return j.files, !j.unlisted }}
+	p := dfs.Path(fmt.Sprintf(format, args...))
+	defer j.Continue(kind, p)
+	return j.Use(kind, p, tree)
 }
 
 // epoch reads n files from the subdirectories of /m/data, and returns how many were checked.
@@ -162,4 +165,33 @@ func TestNewTrees(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestTinyTrees checks a program that works in many directories with a few files each.
+func TestTinyTrees(t *testing.T) {
+	testenv.RunVirtual(t, "reads rely on no earlier sync until more files are known", func(t *testing.T) {
+		j := newJob(minFiles - 1)
+		j.unlisted = true
+		j.epoch(100)
+		if work := j.use(Reads, "/m/data/1/1"); !work.Since.Equal(time.Now()) || work.Lease > 0 {
+			t.Errorf("the read belongs to %+v", work)
+		}
+
+		j.files = minFiles
+		if work := j.use(Reads, "/m/data/1/1"); work.ID == 0 || !work.Since.Before(time.Now()) {
+			t.Errorf("in a larger tree, it belongs to %+v", work)
+		}
+	})
+
+	testenv.RunVirtual(t, "a name is checked in a directory that is not being filled", func(t *testing.T) {
+		j := newJob(0)
+		j.Created("/m/x")
+		j.Created("/m/x/theirs")
+		for i := range 50 {
+			j.use(NewNames, "/m/x/ours/%d", i)
+		}
+		if j.use(NewNames, "/m/x/ours/next").ID == 0 || j.use(NewNames, "/m/x/theirs/result").ID != 0 {
+			t.Error("the wrong name is bulk work")
+		}
+	})
 }
