@@ -31,7 +31,7 @@ const (
 	// Work proves that it is bulk work with minNames names under minEntries entries, none of them
 	// more than maxGap after the previous one. It must do so again within proofLifetime, and within
 	// maxUses uses, which ends the work of an ancestor that has qualified by chance.
-	minNames      = 24
+	minNames      = 16
 	minEntries    = 8
 	maxGap        = time.Second
 	proofLifetime = 10 * time.Second
