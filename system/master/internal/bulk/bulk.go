@@ -237,8 +237,13 @@ func (dir *directory) limit(kind Kind, work Work, p dfs.Path, idle bool, tree Tr
 	return work
 }
 
-// begin gives the work of dir a new identity.
+// begin gives the work of dir a new identity. A large tree keeps its old one, so that after a
+// break clients need not ask about each of its directories again.
 func (d *Detector) begin(dir *directory, now time.Time) {
+	if !dir.small && dir.work.ID != 0 && dir.work.Since.IsZero() {
+		return
+	}
+
 	d.lastID++
 	dir.work = Work{ID: d.lastID}
 	if dir.small {

@@ -118,6 +118,16 @@ func TestPauses(t *testing.T) {
 		}
 	})
 
+	testenv.RunVirtual(t, "after a break, a large tree is proven again under its old ID", func(t *testing.T) {
+		j := newJob(50_000)
+		j.epoch(100)
+		before := j.use(Reads, "/m/data/1/1")
+		time.Sleep(proofLifetime)
+		if checked := j.epoch(100); checked != minNames-1 || j.use(Reads, "/m/data/1/1").ID != before.ID {
+			t.Errorf("%d files were checked, or the ID has changed", checked)
+		}
+	})
+
 	testenv.RunVirtual(t, "a small tree is listed again", func(t *testing.T) {
 		j := newJob(smallTreeFiles)
 		j.epoch(100)
