@@ -27,12 +27,12 @@ func (c *Client) AsGateway() *client.Client {
 
 // StatCurrent is Stat for the lookups and opens that must see what the under store has.
 func (c *Client) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
-	return c.view.StatCurrent(ctx, path)
+	return c.view.StatFor(ctx, path, session.Current)
 }
 
 // StatAtLeader is like StatCurrent, but does not take a directory's status from the metadata cache.
 func (c *Client) StatAtLeader(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
-	return c.view.StatAtLeader(ctx, path)
+	return c.view.StatFor(ctx, path, session.AtLeader)
 }
 
 // ClusterPin returns the pin that binds the client to its cluster.

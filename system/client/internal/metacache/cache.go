@@ -107,7 +107,7 @@ func (s *Cache) find(c *session.View, path dfs.Path, need session.Need) (_ dfs.C
 	s.noteLookupLocked(now)
 	h := s.lookUpLocked(c.ReadCaller, path, now)
 	strict := need == session.Current || (need == session.CurrentAbsence && h.entry == nil)
-	if h.remaining <= 0 || (strict && !h.isCurrent(now)) {
+	if h.remaining <= 0 || need == session.AtLeader || (strict && !h.isCurrent(now)) {
 		return dfs.CompactStatus{}, false
 	}
 

@@ -46,7 +46,8 @@ type Need uint8
 const (
 	WithinInterval Need = iota // none
 	CurrentAbsence             // that a name is missing
-	Current                    // all, as for an open
+	Current                    // those about files and missing names, as for an open
+	AtLeader                   // all; the leader's answer renews the cached one
 )
 
 func (c *View) need(outsideBulk Need) Need {
@@ -56,16 +57,11 @@ func (c *View) need(outsideBulk Need) Need {
 	return outsideBulk
 }
 
-// StatCurrent is Stat for an open. It ignores c.Bulk.
-func (c *View) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
+// StatFor is Stat with the given need. It ignores c.Bulk.
+func (c *View) StatFor(ctx context.Context, path dfs.Path, need Need) (*dfs.FileStatus, error) {
 	if c.usesCache(path, nil) {
-		return c.Conn.Cache.Stat(ctx, c, path, Current)
+		return c.Conn.Cache.Stat(ctx, c, path, need)
 	}
-	return c.StatAtLeader(ctx, path)
-}
-
-// StatAtLeader is StatCurrent without the metadata cache.
-func (c *View) StatAtLeader(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
 	return c.getStatus(ctx, nil, &pb.GetStatus{Path: string(path)})
 }
 

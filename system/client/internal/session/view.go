@@ -17,7 +17,7 @@ type View struct {
 
 	// NoFollow sets Operation.no_follow.
 	NoFollow bool
-	// Bulk sets GetStatus.bulk, except in StatCurrent.
+	// Bulk sets GetStatus.bulk, except in StatFor.
 	Bulk bool
 
 	who         dfs.Identity
