@@ -38,7 +38,7 @@ func (s *Syncer) SaveTimes(ctx context.Context) {
 		for _, p := range dirs {
 			dir, mount := s.loadedDirectory(p) // This comes first, because a move is marked before it is made.
 			if l := s.listingOf(p); dir != nil && !l.began.IsZero() {
-				if l.began.Before(l.outdated) { // The next leader must not rely on it either.
+				if s.isOutdated(p, l.began) { // The next leader must not rely on it either.
 					l.began = time.Unix(0, 0)
 					l.unchangedSince = l.began
 				}
@@ -100,13 +100,19 @@ func (t *Times) listingOf(p dfs.Path) listingTime {
 	return listingTime{}
 }
 
+// isOutdated reports whether a change has been found in the directory at p since began.
+func (t *Times) isOutdated(p dfs.Path, began time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return began.Before(t.outdatedLocked(p))
+}
+
 func (t *Times) recall(p dfs.Path, l listingTime) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
 	target := Target{p, Children}
 	if own := t.listings.Get(target); own.began.IsZero() && !l.began.Before(t.reset) {
-		l.outdated = own.outdated
 		t.listings.Put(target, l)
 	}
 }

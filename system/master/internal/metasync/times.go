@@ -75,6 +75,9 @@ func (v Validity) Expiring() bool { return v.UntilRefresh == 0 }
 // maxMoves is the number of remembered moves at which all times are forgotten.
 var maxMoves = host.NewLimit("metasync.maxMoves", 65_536, 1)
 
+// maxOutdatedDirectories limits Times.outdated. At the limit, every directory becomes due once.
+var maxOutdatedDirectories = host.NewLimit("metasync.maxOutdatedDirectories", 262_144, 2)
+
 // maxSyncTimes limits the times of entries, and separately those of listings. A forgotten time
 // costs one extra sync.
 var maxSyncTimes = host.NewLimit("metasync.maxSyncTimes", 400_000, 2)
@@ -93,6 +96,11 @@ type Times struct {
 	moves    map[dfs.Path]time.Time // earlier times at or below these paths describe other entries
 	created  time.Time
 	reset    time.Time // syncs that began earlier are not recorded
+
+	// outdated has when a sync of only a part of a directory last found a difference. No earlier sync
+	// vouches for its entries. allOutdated stands for the times that have been forgotten.
+	outdated    map[dfs.Path]time.Time
+	allOutdated time.Time
 }
 
 // listingTime describes the last complete listing of a directory or tree.
@@ -100,16 +108,13 @@ type listingTime struct {
 	began          time.Time
 	took           time.Duration
 	unchangedSince time.Time // no sync has found a difference since then
-	// outdated is when a sync of only a part of the directory last found a difference. No earlier
-	// sync vouches for its entries.
-	outdated time.Time
 }
 
 // newTimes returns Times in which everything is due.
 func newTimes(h host.Host, mounts func() *mounttable.Table) *Times {
 	return &Times{
 		h: h, mounts: mounts, created: h.Now(),
-		moves: map[dfs.Path]time.Time{}, unsaved: map[dfs.Path]bool{},
+		moves: map[dfs.Path]time.Time{}, unsaved: map[dfs.Path]bool{}, outdated: map[dfs.Path]time.Time{},
 		entries:  flow.RecentMap[dfs.Path, time.Time]{Limit: maxSyncTimes.On(h)},
 		listings: flow.RecentMap[Target, listingTime]{Limit: maxSyncTimes.On(h)},
 	}
@@ -132,7 +137,7 @@ func (t *Times) Validity(q Query) Validity {
 	}
 
 	best.excludeBefore(q.Since)
-	best.excludeBefore(t.listings.Get(Target{q.directory(), Children}).outdated)
+	best.excludeBefore(t.outdatedLocked(q.directory()))
 
 	if q.Snapshots {
 		at := t.entries.Get(q.Path)
@@ -292,15 +297,37 @@ func (t *Times) markOutdated(dir dfs.Path, before time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 
-	target := Target{dir, Children}
-	l := t.listings.Get(target)
-	if before.Before(l.outdated) && !l.outdated.After(t.h.Now()) { // The clock may have been set back.
+	if before.Before(t.outdatedLocked(dir)) {
 		return false
 	}
 
-	l.outdated = before
-	t.putListingLocked(target, l)
+	if len(t.outdated) >= maxOutdatedDirectories.On(t.h) {
+		clear(t.outdated)
+		t.allOutdated = t.h.Now()
+	}
+
+	t.outdated[dir] = before
+	target := Target{dir, Children}
+	if l := t.listings.Get(target); !l.began.IsZero() {
+		t.putListingLocked(target, l) // Its logged time must go.
+	}
 	return true
+}
+
+// outdatedLocked returns the time before which no sync vouches for the entries of dir.
+func (t *Times) outdatedLocked(dir dfs.Path) time.Time {
+	now := t.h.Now()
+	if t.allOutdated.After(now) { // The clock has been set back.
+		t.allOutdated = now
+	}
+	if t.outdated[dir].After(now) {
+		t.outdated[dir] = now
+	}
+
+	if at := t.outdated[dir]; at.After(t.allOutdated) {
+		return at
+	}
+	return t.allOutdated
 }
 
 // MarkMoved records that a directory is about to be moved to p, so that no earlier sync at or above
