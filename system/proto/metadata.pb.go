@@ -3341,8 +3341,11 @@ type Usage struct {
 	// programs' changes. A recursive Load updates them. Only GetUsage sets it.
 	Stale          bool  `protobuf:"varint,13,opt,name=stale,proto3" json:"stale,omitempty"`
 	PolicySettings int64 `protobuf:"varint,14,opt,name=policy_settings,json=policySettings,proto3" json:"policy_settings,omitempty"` // the files that have a pin or replicas from a policy
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// If not empty, the totals cover only a part of the tree. Add those of a GetUsage with this after.
+	Next          string `protobuf:"bytes,15,opt,name=next,proto3" json:"next,omitempty"`
+	Hidden        int64  `protobuf:"varint,16,opt,name=hidden,proto3" json:"hidden,omitempty"` // the directories whose entries are left out, because the caller may not list them
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Usage) Reset() {
@@ -3473,10 +3476,27 @@ func (x *Usage) GetPolicySettings() int64 {
 	return 0
 }
 
-// GetUsage returns one Usage. It does not load or sync anything.
+func (x *Usage) GetNext() string {
+	if x != nil {
+		return x.Next
+	}
+	return ""
+}
+
+func (x *Usage) GetHidden() int64 {
+	if x != nil {
+		return x.Hidden
+	}
+	return 0
+}
+
+// GetUsage returns one Usage. It does not load or sync anything. It counts only what the caller may
+// list, except in a directory with a quota, whose totals are those that the quota limits.
 type GetUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	After         string                 `protobuf:"bytes,2,opt,name=after,proto3" json:"after,omitempty"`      // Usage.next of the previous part
+	Shallow       bool                   `protobuf:"varint,3,opt,name=shallow,proto3" json:"shallow,omitempty"` // end the part after the first entry, which shows whether there are any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3516,6 +3536,20 @@ func (x *GetUsage) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *GetUsage) GetAfter() string {
+	if x != nil {
+		return x.After
+	}
+	return ""
+}
+
+func (x *GetUsage) GetShallow() bool {
+	if x != nil {
+		return x.Shallow
+	}
+	return false
 }
 
 // ListQuotas returns one page of the directories that have a quota and that the caller may list.
@@ -4887,8 +4921,12 @@ type CreateFile struct {
 	// only, if the write is abandoned. Another write takes over even with no_takeover.
 	Readable        bool `protobuf:"varint,20,opt,name=readable,proto3" json:"readable,omitempty"`
 	ImplicitParents bool `protobuf:"varint,19,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // the parents that recursive creates may be pruned; see Remove.prune
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// These bits are cleared in the modes of missing parents, and in mode unless exact_mode is set.
+	// As in POSIX, a default ACL replaces the umask.
+	Umask         uint32 `protobuf:"varint,21,opt,name=umask,proto3" json:"umask,omitempty"`
+	ExactMode     bool   `protobuf:"varint,22,opt,name=exact_mode,json=exactMode,proto3" json:"exact_mode,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateFile) Reset() {
@@ -5043,6 +5081,20 @@ func (x *CreateFile) GetReadable() bool {
 func (x *CreateFile) GetImplicitParents() bool {
 	if x != nil {
 		return x.ImplicitParents
+	}
+	return false
+}
+
+func (x *CreateFile) GetUmask() uint32 {
+	if x != nil {
+		return x.Umask
+	}
+	return 0
+}
+
+func (x *CreateFile) GetExactMode() bool {
+	if x != nil {
+		return x.ExactMode
 	}
 	return false
 }
@@ -5264,6 +5316,8 @@ type MakeDirectory struct {
 	Recursive       bool                   `protobuf:"varint,3,opt,name=recursive,proto3" json:"recursive,omitempty"`                                    // create missing parents, and succeed if the directory exists
 	MustCache       bool                   `protobuf:"varint,4,opt,name=must_cache,json=mustCache,proto3" json:"must_cache,omitempty"`                   // do not create it in the under store yet
 	ImplicitParents bool                   `protobuf:"varint,5,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // as in CreateFile
+	Umask           uint32                 `protobuf:"varint,6,opt,name=umask,proto3" json:"umask,omitempty"`                                            // as in CreateFile
+	ExactMode       bool                   `protobuf:"varint,7,opt,name=exact_mode,json=exactMode,proto3" json:"exact_mode,omitempty"`                   // as in CreateFile
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -5329,6 +5383,20 @@ func (x *MakeDirectory) GetMustCache() bool {
 func (x *MakeDirectory) GetImplicitParents() bool {
 	if x != nil {
 		return x.ImplicitParents
+	}
+	return false
+}
+
+func (x *MakeDirectory) GetUmask() uint32 {
+	if x != nil {
+		return x.Umask
+	}
+	return 0
+}
+
+func (x *MakeDirectory) GetExactMode() bool {
+	if x != nil {
+		return x.ExactMode
 	}
 	return false
 }
@@ -6003,12 +6071,14 @@ func (x *MountUfs) GetSyncInterval() int64 {
 }
 
 type UnmountUfs struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
-	Force         bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`     // do not wait for the operations in progress in the store; they fail
-	Discard       bool                   `protobuf:"varint,3,opt,name=discard,proto3" json:"discard,omitempty"` // discard files that the store does not have
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Path    string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Force   bool                   `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`     // do not wait for the operations in progress in the store; they fail
+	Discard bool                   `protobuf:"varint,3,opt,name=discard,proto3" json:"discard,omitempty"` // discard files that the store does not have
+	// Discard permissions that the store does not have, even if the next mount would be more open.
+	DiscardSettings bool `protobuf:"varint,4,opt,name=discard_settings,json=discardSettings,proto3" json:"discard_settings,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *UnmountUfs) Reset() {
@@ -6058,6 +6128,13 @@ func (x *UnmountUfs) GetForce() bool {
 func (x *UnmountUfs) GetDiscard() bool {
 	if x != nil {
 		return x.Discard
+	}
+	return false
+}
+
+func (x *UnmountUfs) GetDiscardSettings() bool {
+	if x != nil {
+		return x.DiscardSettings
 	}
 	return false
 }
@@ -7042,7 +7119,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\"=\n" +
 	"\x0fListCredentials\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x12\n" +
-	"\x04from\x18\x02 \x01(\fR\x04from\"\x86\x03\n" +
+	"\x04from\x18\x02 \x01(\fR\x04from\"\xb2\x03\n" +
 	"\x05Usage\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x14\n" +
@@ -7059,9 +7136,13 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x06newest\x18\v \x01(\x03R\x06newest\x12\x1c\n" +
 	"\tdirectory\x18\f \x01(\bR\tdirectory\x12\x14\n" +
 	"\x05stale\x18\r \x01(\bR\x05stale\x12'\n" +
-	"\x0fpolicy_settings\x18\x0e \x01(\x03R\x0epolicySettings\"\x1e\n" +
+	"\x0fpolicy_settings\x18\x0e \x01(\x03R\x0epolicySettings\x12\x12\n" +
+	"\x04next\x18\x0f \x01(\tR\x04next\x12\x16\n" +
+	"\x06hidden\x18\x10 \x01(\x03R\x06hidden\"N\n" +
 	"\bGetUsage\x12\x12\n" +
-	"\x04path\x18\x01 \x01(\tR\x04path\" \n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
+	"\x05after\x18\x02 \x01(\tR\x05after\x12\x18\n" +
+	"\ashallow\x18\x03 \x01(\bR\ashallow\" \n" +
 	"\n" +
 	"ListQuotas\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x04R\x04from\"k\n" +
@@ -7183,7 +7264,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
-	"\tKeepAlive\"\xcc\x04\n" +
+	"\tKeepAlive\"\x81\x05\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -7207,7 +7288,10 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"noTakeover\x12\x16\n" +
 	"\x06atomic\x18\x12 \x01(\bR\x06atomic\x12\x1a\n" +
 	"\breadable\x18\x14 \x01(\bR\breadable\x12)\n" +
-	"\x10implicit_parents\x18\x13 \x01(\bR\x0fimplicitParents\"\xc1\x04\n" +
+	"\x10implicit_parents\x18\x13 \x01(\bR\x0fimplicitParents\x12\x14\n" +
+	"\x05umask\x18\x15 \x01(\rR\x05umask\x12\x1d\n" +
+	"\n" +
+	"exact_mode\x18\x16 \x01(\bR\texactMode\"\xc1\x04\n" +
 	"\fCompleteFile\x12\x14\n" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x16\n" +
@@ -7232,14 +7316,17 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05inode\x18\x01 \x01(\x04R\x05inode\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12!\n" +
 	"\n" +
-	"keep_empty\x18\x03 \x01(\bB\x02\x18\x01R\tkeepEmpty\"\x9f\x01\n" +
+	"keep_empty\x18\x03 \x01(\bB\x02\x18\x01R\tkeepEmpty\"\xd4\x01\n" +
 	"\rMakeDirectory\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x1c\n" +
 	"\trecursive\x18\x03 \x01(\bR\trecursive\x12\x1d\n" +
 	"\n" +
 	"must_cache\x18\x04 \x01(\bR\tmustCache\x12)\n" +
-	"\x10implicit_parents\x18\x05 \x01(\bR\x0fimplicitParents\"\xdb\x01\n" +
+	"\x10implicit_parents\x18\x05 \x01(\bR\x0fimplicitParents\x12\x14\n" +
+	"\x05umask\x18\x06 \x01(\rR\x05umask\x12\x1d\n" +
+	"\n" +
+	"exact_mode\x18\a \x01(\bR\texactMode\"\xdb\x01\n" +
 	"\x06Rename\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12\x16\n" +
 	"\x06target\x18\x02 \x01(\tR\x06target\x12\x1d\n" +
@@ -7313,12 +7400,13 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\rsync_interval\x18\x06 \x01(\x03R\fsyncInterval\x1a:\n" +
 	"\fOptionsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"{\n" +
 	"\n" +
 	"UnmountUfs\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x18\n" +
-	"\adiscard\x18\x03 \x01(\bR\adiscard\"\xa1\x01\n" +
+	"\adiscard\x18\x03 \x01(\bR\adiscard\x12)\n" +
+	"\x10discard_settings\x18\x04 \x01(\bR\x0fdiscardSettings\"\xa1\x01\n" +
 	"\vChangeMount\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1b\n" +
 	"\tread_only\x18\x02 \x01(\bR\breadOnly\x12\x12\n" +
