@@ -522,7 +522,7 @@ func withRealWorkers(t *testing.T, workers int) *cluster {
 	c.ok(err)
 	dir := t.TempDir()
 	nodes, err := node.StartCluster(c.h,
-		node.UpConfig{Dir: dir, Masters: 1, Workers: workers, Port: port, Capacity: "1GiB"})
+		node.UpConfig{Dir: dir, Masters: 1, Workers: workers, Port: port, Capacity: "1GiB", Exported: []string{"/"}})
 	c.ok(err)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)

@@ -73,8 +73,9 @@ type Security struct {
 	TokenFile string   `yaml:"tokenfile" doc:"file with that token, which is read again when it changes"`
 	Insecure  bool     `yaml:"insecure" doc:"let a server without certificates listen on any address and trust all callers"`
 	Private   bool     `yaml:"private" doc:"make a server without certificates close the connections of all users but its own and root"`
-	Secrets   string   `yaml:"secrets" doc:"file with the key that encrypts a master's secrets; defaults to secrets.key in security.certs"`
+	Secrets   string   `yaml:"secrets" doc:"file with the key that encrypts a master's secrets; defaults to secrets.key in security.certs, or on loopback to a key that the master makes in $XDG_STATE_HOME/forebay"`
 	Mounts    []string `yaml:"mounts" doc:"directories, URI prefixes and endpoints that may be mounted; by default any on loopback, and with TLS only remote stores at their standard endpoints"`
+	Exported  []string `yaml:"exported" doc:"directories and HDFS URIs whose under stores are as open as their own modes, even below a private directory"`
 	Rate      int      `yaml:"rate" doc:"metadata operations per second that a master accepts from each user; 0 means no limit"`
 	Audit     string   `yaml:"audit" doc:"directory for a server's audit log; if empty, only administration and denials are recorded, in the server's log"`
 	OIDC      OIDC     `yaml:"oidc"`

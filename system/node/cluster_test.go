@@ -40,6 +40,7 @@ func basePort(t testing.TB) int {
 func up(t testing.TB, cfg UpConfig) (*Cluster, *client.Client) {
 	t.Helper()
 	h := host.NewReal()
+	cfg.Exported = []string{"/"} // The parent of t.TempDir is private.
 	c, err := StartCluster(h, cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -65,6 +65,7 @@ func (s site) stop(process stoppable) {
 }
 
 func (s site) tryMaster(cfg *config.Config) (*Master, error) {
+	cfg.Security.Exported = []string{"/"} // The parent of t.TempDir is private.
 	m, err := StartMaster(s.h, cfg, slog.New(slog.DiscardHandler), drivers.Drivers{})
 	if err == nil {
 		s.Cleanup(func() { s.stop(m) })

@@ -126,6 +126,7 @@ func (m *Master) open(cfg *config.Config, peers []journal.Member, d drivers.Driv
 	c, reg := &cfg.Master, m.monitor.Metrics
 	stores := newStoreOpener(m.h, d, reg)
 	stores.allowed = allowedStores(cfg)
+	stores.security = &cfg.Security
 	var err error
 	_, fromPeers := ownPeer(c)
 	m.address, err = advertisedAddress(c.Advertise, c.Address, m.server.Addr(), fromPeers)

@@ -25,6 +25,7 @@ type storeOpener struct {
 	drivers  drivers.Drivers
 	counters storeCounters
 	allowed  drivers.AllowList
+	security *config.Security // nil unless the opener is a master's
 
 	mu      sync.Mutex
 	outages flow.RecentMap[dfs.Path, openFailure] // by under-store mount
@@ -96,6 +97,10 @@ func (o *storeOpener) openUnchecked(
 		err = ufs.OutageError(err)
 		o.noteFailure(mount, err)
 		return nil, err
+	}
+
+	if o.security != nil && obeysAncestors(o.security, uri) {
+		s = ufs.Enclosed(s)
 	}
 
 	s = wiring.WrapStore(o.h, s, counters, limits)

@@ -34,6 +34,8 @@ type UpConfig struct {
 
 	// NoPacking sets worker.pack.threshold to 0, so that tests can use small files for passthrough.
 	NoPacking bool
+	// Exported sets security.exported, so that tests can share their private temporary directories.
+	Exported []string
 }
 
 // Ports and limits of an embedded cluster. Ports other than DefaultPort are offsets from the first
@@ -70,6 +72,7 @@ type Cluster struct {
 	gateway *Gateway // nil unless Up has started it
 
 	noPacking bool
+	exported  []string
 }
 
 // Up runs an embedded cluster until ctx is canceled, and prints usage hints to cfg.Out, which must
@@ -125,7 +128,7 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 		return nil, err
 	}
 
-	c := &Cluster{Dir: dir, h: h, layout: l, noPacking: cfg.NoPacking}
+	c := &Cluster{Dir: dir, h: h, layout: l, noPacking: cfg.NoPacking, exported: cfg.Exported}
 	if err := c.start(cfg.Log); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -286,6 +289,7 @@ func (c *Cluster) awaitLeader() error {
 func (c *Cluster) config() *config.Config {
 	cfg := config.Default()
 	cfg.Security.Secrets, cfg.Security.Audit = filepath.Join(c.Dir, pki.SecretsKeyFile), filepath.Join(c.Dir, "audit")
+	cfg.Security.Exported = c.exported
 	return cfg
 }
 

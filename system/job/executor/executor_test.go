@@ -32,7 +32,7 @@ func connect(t *testing.T) *client.Client {
 
 	h := host.NewReal()
 	c, err := node.StartCluster(h,
-		node.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "64MiB"})
+		node.UpConfig{Dir: t.TempDir(), Masters: 1, Workers: 1, Port: port, Capacity: "64MiB", Exported: []string{"/"}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,6 +54,7 @@ func Start(t testing.TB, cfg node.UpConfig) *node.Cluster {
 	}
 
 	cfg.Port = port
+	cfg.Exported = []string{"/"} // The parent of t.TempDir is private.
 	cluster, err := node.StartCluster(host.NewReal(), cfg)
 	if err != nil {
 		t.Fatal(err)

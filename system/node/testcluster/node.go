@@ -74,7 +74,9 @@ func (n *Node) Start() error {
 		return err
 	}
 
-	cmd.Env = slices.Concat(inherited, secure, n.cluster.cfg.Env, n.cluster.cfg.NodeEnv[n.Name])
+	// Temporary directories are private, and the secrets key must not end up in the user's home.
+	temporary := []string{"FOREBAY_SECURITY_EXPORTED=/", "XDG_STATE_HOME=" + filepath.Join(n.cluster.cfg.Dir, "home")}
+	cmd.Env = slices.Concat(inherited, temporary, secure, n.cluster.cfg.Env, n.cluster.cfg.NodeEnv[n.Name])
 	// The child must not outlive this process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {

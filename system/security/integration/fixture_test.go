@@ -81,6 +81,7 @@ func startTLS(t *testing.T, env ...string) *fixture {
 // startUp runs 'forebay up'.
 func startUp(t *testing.T) *fixture {
 	f := newFixture(t)
+	f.ok(os.Chmod(filepath.Dir(f.dir), 0o755)) // A private parent would close the root store.
 	port, err := hosttest.FreePorts(81)
 	f.ok(err)
 	log, err := os.Create(filepath.Join(f.dir, "up.log"))

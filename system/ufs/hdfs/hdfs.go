@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"path"
+	"sync/atomic"
 	"time"
 
 	"github.com/colinmarc/hdfs/v2"
@@ -34,6 +35,7 @@ type Store struct {
 	dataNodeTimeout time.Duration
 	failed          *failedDataNodes
 	web             *webHDFS
+	ancestors       atomic.Pointer[knownAncestors]
 }
 
 // Open opens the store at hdfs://authority/root, with the options that docs/guide/stores/hdfs.md
