@@ -154,7 +154,13 @@ func CreateSecretsKey(path string) error {
 	}
 	key := make([]byte, security.SecretsKeyBytes)
 	rand.Read(key)
-	return writeFile(path, []byte(base64.StdEncoding.EncodeToString(key)+"\n"))
+
+	// A link never replaces the key of another master that is starting too.
+	err := installFile(path, []byte(base64.StdEncoding.EncodeToString(key)+"\n"), os.Link)
+	if errors.Is(err, fs.ErrExist) {
+		return nil
+	}
+	return err
 }
 
 // Open reads the CA that Init created in dir.
@@ -282,7 +288,10 @@ func create(template *x509.Certificate, ca *CA) (certPEM, keyPEM []byte, err err
 }
 
 // writeFile atomically replaces a file with one that only its owner can read.
-func writeFile(path string, content []byte) error {
+func writeFile(path string, content []byte) error { return installFile(path, content, os.Rename) }
+
+// installFile is like writeFile, and calls install to give the complete file its name.
+func installFile(path string, content []byte, install func(temporary, path string) error) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -298,7 +307,15 @@ func writeFile(path string, content []byte) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(f.Name(), path)
+	if err := install(f.Name(), path); err != nil {
+		return err
+	}
+
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
 }
 
 func fileError(op, dir string, err error) error {

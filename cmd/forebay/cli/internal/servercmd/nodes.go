@@ -31,7 +31,7 @@ func Commands(con *console.Console, conf *settings.Loader, dialer *connection.Di
 	return []*cobra.Command{
 		upCommand(con, conf, h),
 		roleCommand(con, conf, h, "master", "Run a master, which stores the namespace and coordinates the workers",
-			node.RunMaster,
+			withSecretsKey(conf, node.RunMaster),
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,

@@ -16,6 +16,11 @@ func DataDir(environ []string) (string, error) {
 	return userDir(environ, "XDG_DATA_HOME", ".local/share")
 }
 
+// StateDir returns Forebay's directory in the user's state directory. It need not exist.
+func StateDir(environ []string) (string, error) {
+	return userDir(environ, "XDG_STATE_HOME", ".local/state")
+}
+
 // userDir follows the XDG Base Directory Specification, which says to ignore a relative path.
 func userDir(environ []string, variable, belowHome string) (string, error) {
 	if dir := lookup(environ, variable); filepath.IsAbs(dir) {
