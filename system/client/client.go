@@ -51,6 +51,9 @@ type Config struct {
 	WriteType       dfs.WriteType
 	BlockSizeBytes  int64
 	DurableReplicas int32
+	// Umask has the permission bits that new files, directories and missing parents do not get,
+	// unless they inherit a default ACL. Dial sets it to the umask of the process.
+	Umask uint32
 
 	// ReadaheadBytes limits the readahead window of one file. The default is 128 MiB.
 	ReadaheadBytes int64
@@ -115,7 +118,7 @@ func init() {
 // no leader responds in time. The configure functions may change the Config. The context applies
 // only to Dial itself.
 func Dial(ctx context.Context, addresses []string, configure ...func(*Config)) (*Client, error) {
-	cfg := Config{Masters: addresses}
+	cfg := Config{Masters: addresses, Umask: host.Umask()}
 	for _, f := range configure {
 		f(&cfg)
 	}
@@ -184,7 +187,7 @@ func newClient(cfg Config, env parts.Environment) (*Client, error) {
 		},
 		defaults: &options{
 			ReadType: cfg.ReadType, WriteType: cfg.WriteType, BlockSize: cfg.BlockSizeBytes,
-			DurableReplicas: cfg.DurableReplicas,
+			DurableReplicas: cfg.DurableReplicas, Umask: cfg.Umask,
 		},
 	}, nil
 }

@@ -206,7 +206,7 @@ func (c *Client) Mkdir(ctx context.Context, name string, opts ...MkdirOption) er
 	_, err := c.p.View.Mutate(ctx, "mkdir", name, &pb.Operation{Kind: &pb.Operation_MakeDirectory{
 		MakeDirectory: &pb.MakeDirectory{
 			Path: name, Mode: o.Mode, Recursive: o.Parents, MustCache: o.WriteType == dfs.WriteMustCache,
-			ImplicitParents: o.ImplicitParents,
+			ImplicitParents: o.ImplicitParents, Umask: o.Umask, ExactMode: o.ExactMode,
 		},
 	}}, session.Batched)
 	return err

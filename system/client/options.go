@@ -123,9 +123,15 @@ func WithReplication(minimum, maximum int32) CreateOption {
 	return option.Func(func(o *options) { o.MinReplicas, o.MaxReplicas = minimum, maximum })
 }
 
-// WithMode sets the permission bits of a new file or directory. The defaults are 0o644 and 0o755.
+// WithMode sets the permission bits of a new file or directory, whatever Config.Umask is. The
+// defaults are 0o644 and 0o755, less Config.Umask.
 func WithMode(mode uint32) MkdirOption {
-	return option.Func(func(o *options) { o.Mode = mode })
+	return option.Func(func(o *options) { o.Mode, o.ExactMode = mode, o.Umask != 0 })
+}
+
+// WithMaskedMode is like WithMode, but Config.Umask applies, as it does to the mode of open(2).
+func WithMaskedMode(mode uint32) MkdirOption {
+	return option.Func(func(o *options) { o.Mode, o.ExactMode = mode, false })
 }
 
 // WithModTime sets the modification time of a written file. The default is the master's time at

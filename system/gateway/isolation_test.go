@@ -63,7 +63,7 @@ func TestPrivateACL(t *testing.T) {
 		return errorOf(alice.PutObject(f.ctx, &s3.PutObjectInput{Bucket: &bucket, Key: &key, ACL: acl}))
 	}
 
-	f.ok(errorOf(alice.CreateBucket(f.ctx, &s3.CreateBucketInput{Bucket: new("own"), ACL: "private"})))
+	f.ok(errorOf(alice.CreateBucket(f.ctx, &s3.CreateBucketInput{Bucket: new("own")}))) // It needs no ACL.
 	for _, path := range []string{"own/k", "data/open", "data/old", "remote/old", "data/dir/k"} {
 		f.ok(put(path, ""))
 	}

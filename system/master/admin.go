@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/journal"
+	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/persister"
 	"github.com/forebay/forebay/system/master/internal/understore"
@@ -164,6 +165,11 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 			"this master's journal is in memory and cannot be backed up"))
 	}
 
+	// The store's files may still have secrets that were replaced, or stored before there was a key.
+	if err := inodestore.Scrub(ctx, m.state.Store(), inodestore.TableMount, inodestore.TableGateway); err != nil {
+		return rpc.ToStatus(dfs.Wrap(err, op, m.cfg.ID))
+	}
+
 	backup, err := taker.Backup(ctx)
 	if err != nil {
 		return rpc.ToStatus(dfs.Wrap(err, op, m.cfg.ID))
@@ -228,6 +234,18 @@ func (m *Master) CheckAccess(ctx context.Context) (refusedSnapshots []dfs.Path, 
 		return nil, err
 	}
 	return l.executor.Stores.CheckSnapshotAccess(ctx)
+}
+
+// HasRestrictions reports whether an entry would be open to more users in a new cluster with the
+// same mounts. It is for a program that embeds this master.
+func (m *Master) HasRestrictions(ctx context.Context) (bool, error) {
+	l := m.leader.Load()
+	if l == nil {
+		return false, m.notLeader("find restrictions")
+	}
+
+	_, n, err := l.executor.FindRestricted(ctx, dfs.Root)
+	return n != nil, err
 }
 
 // unmappableProblems describes the first under-store entries whose names are not valid in a path,

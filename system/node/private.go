@@ -85,6 +85,11 @@ func (c *Cluster) CheckAccess(ctx context.Context) ([]dfs.Path, error) {
 	return c.masters[0].master.CheckAccess(ctx)
 }
 
+// HasRestrictions calls master.Master.HasRestrictions for a private cluster.
+func (c *Cluster) HasRestrictions(ctx context.Context) (bool, error) {
+	return c.masters[0].master.HasRestrictions(ctx)
+}
+
 // AwaitCache waits until the worker of a private cluster has loaded the index of its cache. Until
 // then, reads of cached files can miss.
 func (c *Cluster) AwaitCache() error { return c.workers[0].worker.Store().AwaitLoaded() }

@@ -145,7 +145,7 @@ func (f *fixture) control(w http.ResponseWriter, r *http.Request) error {
 		fmt.Fprint(w, counts.ReadBytes)
 		return err
 	case "/unmount":
-		return admin.For(f.root).Unmount(ctx, dfs.Path(path))
+		return admin.For(f.root).UnmountWith(ctx, dfs.Path(path), admin.UnmountOptions{DiscardSettings: true})
 	case "/rotate": // Invalidate all block tokens.
 		return f.rotate(ctx)
 	case "/kill":

@@ -58,7 +58,7 @@ func mountDirectory(t *testing.T, files map[string]string, flags ...string) (s *
 	dir = t.TempDir()
 	local(t, dir, files)
 	s.ok(append([]string{"fs", "mount", at, dir}, flags...)...)
-	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", "--discard", at) })
+	t.Cleanup(func() { forebay(t, s.environ, "fs", "unmount", "--discard", "--discard-settings", at) })
 	return s, at, dir
 }
 

@@ -97,12 +97,17 @@ type UnmountOptions struct {
 	Force bool
 	// Discard drops the files that the store does not have, instead of returning Conflict.
 	Discard bool
+	// DiscardSettings drops the permissions that the store does not have, instead of returning
+	// Conflict if the next mount would be more open without them.
+	DiscardSettings bool
 }
 
 // UnmountWith is Unmount with options.
 func (c *Client) UnmountWith(ctx context.Context, path dfs.Path, o UnmountOptions) error {
 	_, err := c.view.Mutate(ctx, "unmount", string(path), &pb.Operation{Kind: &pb.Operation_Unmount{
-		Unmount: &pb.UnmountUfs{Path: string(path), Force: o.Force, Discard: o.Discard},
+		Unmount: &pb.UnmountUfs{
+			Path: string(path), Force: o.Force, Discard: o.Discard, DiscardSettings: o.DiscardSettings,
+		},
 	}}, session.Unary)
 	return err
 }

@@ -11,17 +11,51 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 )
 
-// KnownUsage returns the totals of the tree at path in one request, whatever its size. They cover
-// what the namespace knows; nothing is loaded from the under stores. It needs permission to list
-// path.
+// KnownUsage returns the totals of the tree at path. They cover what the namespace knows; nothing
+// is loaded from the under stores. It needs permission to list path, and leaves out the entries of
+// the directories that the caller may not list, unless a quota counts them.
+//
+// For the superuser, it takes one request, whatever the tree's size. For others, the master visits
+// the entries of each directory that has subdirectories, some thousands in each request.
 func (c *Client) KnownUsage(ctx context.Context, path dfs.Path) (*pb.Usage, error) {
-	get := &pb.Operation{Kind: &pb.Operation_GetUsage{GetUsage: &pb.GetUsage{Path: string(path)}}}
-	result, err := c.view.Read(ctx, get, session.Batched)
+	total, err := c.usagePart(ctx, &pb.GetUsage{Path: string(path)})
+	for err == nil && total.Next != "" {
+		var part *pb.Usage
+		part, err = c.usagePart(ctx, &pb.GetUsage{Path: string(path), After: total.Next})
+		if err != nil {
+			return nil, err
+		}
+		addUsage(total, part)
+	}
+	return total, err
+}
+
+// ShallowUsage is like KnownUsage in one cheap request. Only its quota is exact. Its totals are
+// zero only if the tree is empty.
+func (c *Client) ShallowUsage(ctx context.Context, path dfs.Path) (*pb.Usage, error) {
+	return c.usagePart(ctx, &pb.GetUsage{Path: string(path), Shallow: true})
+}
+
+// addUsage adds the next part of a tree to total.
+func addUsage(total, part *pb.Usage) {
+	total.Files += part.Files
+	total.Directories += part.Directories
+	total.Bytes += part.Bytes
+	total.Unloaded += part.Unloaded
+	total.PolicySettings += part.PolicySettings
+	total.Hidden += part.Hidden
+	total.Oldest = min(total.Oldest, part.Oldest)
+	total.Newest = max(total.Newest, part.Newest)
+	total.Next = part.Next
+}
+
+func (c *Client) usagePart(ctx context.Context, op *pb.GetUsage) (*pb.Usage, error) {
+	result, err := c.view.Read(ctx, &pb.Operation{Kind: &pb.Operation_GetUsage{GetUsage: op}}, session.Batched)
 	if err == nil && len(result.Usage) != 1 {
 		err = dfs.Errorf(dfs.Corrupted, "", "", "the master's reply has no usage")
 	}
 	if err != nil {
-		return nil, dfs.Wrap(err, "get usage of", string(path))
+		return nil, dfs.Wrap(err, "get usage of", op.Path)
 	}
 	return result.Usage[0], nil
 }

@@ -214,7 +214,7 @@ func (l limits) hasShare() bool { return l.guaranteedPercent+l.maxPercent > 0 }
 
 // limitsOf returns the limits of a directory, which are zero if the directory does not exist.
 func (t *attempt) limitsOf(ctx context.Context, dir dfs.Path) (l limits, err error) {
-	u, err := admin.For(t.c).KnownUsage(ctx, dir)
+	u, err := admin.For(t.c).ShallowUsage(ctx, dir)
 	if dfs.IsKind(err, dfs.NotFound) {
 		return l, nil
 	} else if err != nil {

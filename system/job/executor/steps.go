@@ -126,7 +126,7 @@ func (t *attempt) skipper(ctx context.Context, root *proto.JobRoot) func(dfs.Pat
 	// Listing a directory for the first time would load it from the under store. The leader has no
 	// totals for the directories of a dataset snapshot.
 	return func(dir dfs.Path) (bool, error) {
-		u, err := admin.For(t.c).KnownUsage(ctx, dir)
+		u, err := admin.For(t.superuser).KnownUsage(ctx, dir)
 		return err == nil && u.Files == 0, nil
 	}
 }

@@ -83,9 +83,12 @@ func migrate(ctx context.Context, u *user.User) error {
 			}
 			return nil
 		},
-		func() error { return api.UnmountWith(ctx, m.Path, admin.UnmountOptions{Discard: true}) },
 		func() error {
-			return api.UnmountWith(ctx, m.Path+admin.MigrationSuffix, admin.UnmountOptions{Discard: true})
+			return api.UnmountWith(ctx, m.Path, admin.UnmountOptions{Discard: true, DiscardSettings: true})
+		},
+		func() error {
+			return api.UnmountWith(ctx, m.Path+admin.MigrationSuffix,
+				admin.UnmountOptions{Discard: true, DiscardSettings: true})
 		},
 	)
 }

@@ -76,7 +76,7 @@ func Run(ctx context.Context, u *user.User) (err error) {
 	if u.Client.SetAttr(ctx, t.mount, attributes) == nil {
 		t.run()
 	}
-	return admin.For(u.Client).UnmountWith(ctx, mount.Path, admin.UnmountOptions{Discard: true})
+	return admin.For(u.Client).UnmountWith(ctx, mount.Path, admin.UnmountOptions{Discard: true, DiscardSettings: true})
 }
 
 func (t *trial) run() {

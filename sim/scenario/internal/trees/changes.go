@@ -179,7 +179,7 @@ func (s *script) remount(ctx context.Context) error {
 	m, _ := s.mountOf(s.dir)
 	s.forgetModes(m.Path)
 	s.unmounted = m
-	err := admin.For(s.Client).UnmountWith(ctx, m.Path, admin.UnmountOptions{})
+	err := admin.For(s.Client).UnmountWith(ctx, m.Path, admin.UnmountOptions{DiscardSettings: true})
 	if err == nil {
 		err = admin.For(s.Client).Mount(ctx, m.Mount)
 	}

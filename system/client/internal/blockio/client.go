@@ -140,7 +140,8 @@ type Options struct {
 	WriteType                                         dfs.WriteType
 	BlockSize                                         int64
 	DurableReplicas, MinReplicas, MaxReplicas         int32
-	Mode                                              uint32
+	Mode, Umask                                       uint32
+	ExactMode                                         bool // Umask applies only to missing parents
 	ModTime                                           time.Time
 	Symlink, Special                                  string
 	Properties                                        []byte // an encoded dfs.Properties, or nil

@@ -123,7 +123,7 @@ var (
 // legacyRegion is the only region in which S3 lets the owner of a bucket create it again.
 const legacyRegion = "us-east-1"
 
-// CreateBucket creates a top-level directory.
+// CreateBucket creates a top-level directory. As at Amazon, it is private to its owner.
 func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []byte) error {
 	name := text(in.Bucket)
 	return serveVoid(ctx, b, name, func(r *request) error {
@@ -140,7 +140,7 @@ func (b *store) CreateBucket(ctx context.Context, in *s3.CreateBucketInput, _ []
 			}
 		}
 
-		if err = r.mkdir(r.bucket); err == nil {
+		if err = r.mkdir(r.bucket, client.WithMode(privateDirectoryMode)); err == nil {
 			return r.setBucketTags(r.bucket, tags)
 		} else if !dfs.IsKind(err, dfs.AlreadyExists) {
 			return err

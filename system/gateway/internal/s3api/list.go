@@ -266,7 +266,7 @@ func (l *lister) subdirectory(s *dfs.FileStatus, key string) error {
 	l.denied = true
 
 	// This needs the same permissions as a listing, but does not list the store.
-	if _, err := admin.For(l.c.Client).KnownUsage(l.ctx, s.Path); dfs.IsKind(err, dfs.PermissionDenied) {
+	if _, err := admin.For(l.c.Client).ShallowUsage(l.ctx, s.Path); dfs.IsKind(err, dfs.PermissionDenied) {
 		return nil
 	}
 

@@ -165,7 +165,7 @@ func (b *store) statBucket(bucket dfs.Path) (*dfs.FileStatus, error) {
 func (r *request) prune(dir dfs.Path) {
 	for ; dir.Depth() > 1; dir = dir.Parent() {
 		// A removal would wait for all other requests in the directory, so look first.
-		u, err := admin.For(r.c.Client).KnownUsage(r.ctx, dir)
+		u, err := admin.For(r.c.Client).ShallowUsage(r.ctx, dir)
 		if object.IsAbsent(err) {
 			continue
 		} else if err != nil || u.Files+u.Directories > 0 {

@@ -27,8 +27,8 @@ type Completion struct {
 	target found // of an atomic write
 }
 
-// ImplicitParents reports whether the directories that the write creates may be pruned.
-func (c Completion) ImplicitParents() bool { return c.open.atomic.GetImplicitParents() }
+// Parents describes the directories that the write creates.
+func (c Completion) Parents() ParentOptions { return c.open.atomic }
 
 // Condition returns what the namespace expects the under store to have at the file's path p.
 // mayReplace reports whether the write may replace something else instead.

@@ -114,16 +114,25 @@ func (e *Evaluator) CheckMakeDirectory(r Request, p dfs.Path, op *proto.MakeDire
 		e.checkQuota(&r, f.deepest.ID, 0, dfs.Quota{Inodes: int64(f.missing)}, "mkdir", p))
 }
 
-// parentOptions is what a CreateFile or MakeDirectory operation says about missing ancestors.
-type parentOptions interface {
+// ParentOptions is what a CreateFile or MakeDirectory operation says about missing ancestors.
+type ParentOptions interface {
 	GetRecursive() bool
 	GetImplicitParents() bool
+	GetUmask() uint32
+}
+
+// ParentMode returns the mode of the ancestors that o creates below the directory existing.
+func ParentMode(existing *inodestore.Inode, o ParentOptions) uint32 {
+	if dfs.ACLIn(existing.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
+		return 0o777
+	}
+	return 0o755 &^ (o.GetUmask() & 0o077)
 }
 
 // parents checks that r may create p and returns its parent. If o is recursive, it creates
 // missing ancestors with the state persist.
 func (t *txn) parents(
-	r *Request, f found, p dfs.Path, o parentOptions, persist dfs.PersistState, op string,
+	r *Request, f found, p dfs.Path, o ParentOptions, persist dfs.PersistState, op string,
 ) (*inodestore.Inode, error) {
 	if f.missing > 1 && !o.GetRecursive() {
 		return nil, dfs.Errorf(dfs.NotFound, op, string(p),
@@ -134,10 +143,7 @@ func (t *txn) parents(
 	}
 
 	t.touch(f.deepest.ID)
-	dir, mode := f.deepest, uint32(0o755)
-	if dfs.ACLIn(dir.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
-		mode = 0o777
-	}
+	dir, mode := f.deepest, ParentMode(f.deepest, o)
 
 	names := p.Components()
 	for i, name := range names[len(names)-f.missing : len(names)-1] {

@@ -91,7 +91,7 @@ func makeParentsOfWrite(ctx context.Context, c *call, r namespace.Request, op *p
 	if err != nil {
 		return nil
 	}
-	return makeMissingParents(ctx, c, r, p, plan.ImplicitParents())
+	return makeMissingParents(ctx, c, r, p, plan.Parents())
 }
 
 // lockOpenFile locks and returns the current path of the file that op completes, following renames

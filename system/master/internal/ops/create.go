@@ -20,6 +20,10 @@ func createFile(
 		op.BlockSize = c.BlockSizeBytes
 	}
 
+	if !op.ExactMode && op.Symlink == "" {
+		op.Mode = c.applyUmask(p, op.Mode, op.Umask)
+	}
+
 	if op.IfInode != 0 && !writesThrough(op) {
 		if err := c.awaitIfOverdue(ctx, dfs.InodeID(op.IfInode), p); err != nil {
 			return nil, err
@@ -165,7 +169,7 @@ func createThrough(
 
 	plan := planCreate(c, &r, p, op) // The sync may have loaded the path or its ancestors.
 	if plan.parents && op.Recursive {
-		if err := makeMissingParents(ctx, c, r, p, op.ImplicitParents); err != nil {
+		if err := makeMissingParents(ctx, c, r, p, op); err != nil {
 			return nil, err
 		}
 	}

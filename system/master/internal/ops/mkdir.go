@@ -16,6 +16,10 @@ import (
 func makeDirectory(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.MakeDirectory,
 ) (*proto.Result, error) {
+	if !op.ExactMode {
+		op.Mode = c.applyUmask(p, op.Mode, op.Umask)
+	}
+
 	if (op.MustCache && c.Stores.Known(p)) || c.Stores.OutsideMounts(p) {
 		return c.reply(ctx, op.Path)(c.Evaluator.MakeDirectory(ctx, r, p, op, false))
 	}
@@ -23,6 +27,26 @@ func makeDirectory(
 		return nil, err
 	}
 	return makeDirectoryThrough(ctx, c, r, p, op)
+}
+
+// applyUmask returns the mode of a new entry at p. It applies umask unless the entry is known to
+// inherit a default ACL.
+func (c *call) applyUmask(p dfs.Path, mode, umask uint32) uint32 {
+	masked := mode &^ (umask & 0o777)
+	if masked == mode {
+		return mode
+	}
+
+	_, deepest, missing, err := c.State.Peek(p)
+	if err != nil || deepest == nil || dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) == nil {
+		return masked
+	}
+
+	// A file system may have a directory in between that is not loaded, and has no default ACL.
+	if mount, _ := c.State.Mounts().Resolve(p); missing > 1 && !deepest.Loaded && mount != nil && mount.POSIX {
+		return masked
+	}
+	return mode
 }
 
 // newAttributes returns the under-store attributes of an entry that r creates at p.
@@ -37,15 +61,15 @@ func (c *call) newAttributes(r *namespace.Request, p dfs.Path, mode uint32) ufs.
 }
 
 // makeMissingParents creates the ancestors of p that do not exist, one mutation each, as r's user.
-func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs.Path, implicit bool) error {
+func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs.Path, o namespace.ParentOptions) error {
 	_, deepest, missing, err := c.State.Peek(p)
 	if err != nil || missing <= 1 {
 		return nil // The caller's evaluation reports the error.
 	}
 
-	op := &proto.MakeDirectory{Path: string(p.Parent()), Mode: 0o755, Recursive: true, ImplicitParents: implicit}
-	if dfs.ACLIn(deepest.Xattr, dfs.DefaultACLXattr) != nil { // A default ACL replaces the umask.
-		op.Mode = 0o777
+	op := &proto.MakeDirectory{
+		Path: string(p.Parent()), Mode: namespace.ParentMode(deepest, o), Recursive: true,
+		ImplicitParents: o.GetImplicitParents(), Umask: o.GetUmask(), ExactMode: true,
 	}
 
 	r.Session = 0
@@ -76,7 +100,7 @@ func makeDirectoryThrough(
 			return nil, err
 		}
 		if op.Recursive && at.Mount != nil && at.Mount.POSIX {
-			if err := makeMissingParents(ctx, c, r, p, op.ImplicitParents); err != nil {
+			if err := makeMissingParents(ctx, c, r, p, op); err != nil {
 				return nil, err
 			}
 		}

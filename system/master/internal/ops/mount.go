@@ -274,7 +274,8 @@ func updateMount(
 
 // unmount removes an under-store mount under the path lock, which keeps new files from joining the
 // persist queue. With op.Force it breaks the locks below p and suspends their intents. Unless
-// op.Discard is set, it returns Conflict if a file exists only in the cache.
+// op.Discard is set, it returns Conflict if a file exists only in the cache. Unless
+// op.DiscardSettings is set, it does so too if the next mount would open an entry to more users.
 func unmount(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.UnmountUfs,
 ) (*proto.Result, error) {
@@ -320,16 +321,22 @@ func mayUnmount(c *call, r namespace.Request, p dfs.Path) bool {
 	return r.Identity.Superuser(c.Superuser) && mounts.At(p) != nil && len(mounts.Below(p)) == 0
 }
 
-// checkNothingLost returns Conflict if the only copy of a file below p is in the cache, unless op
-// discards such files.
+// checkNothingLost returns Conflict if the only copy of a file below p, or of its restrictions, is
+// in the cluster, unless op discards that.
 func checkNothingLost(ctx context.Context, c *call, p dfs.Path, op *proto.UnmountUfs) error {
-	if op.Discard {
+	if !op.Discard {
+		if err := checkNoPendingPersists(c, p, "unmount"); err != nil {
+			return err
+		}
+		if err := checkPersisted(ctx, c, "unmount", p, "--discard"); err != nil {
+			return err
+		}
+	}
+
+	if op.DiscardSettings || p.IsRoot() { // The root directory keeps its permissions.
 		return nil
 	}
-	if err := checkNoPendingPersists(c, p, "unmount"); err != nil {
-		return err
-	}
-	return checkPersisted(ctx, c, "unmount", p, "--discard")
+	return checkNothingOpened(ctx, c, p)
 }
 
 // dropRenames deletes the records of the renames below p, whose locks lock has broken.

@@ -14,8 +14,8 @@ import (
 // quotaPage is the number of directories that one ListQuotas examines.
 var quotaPage = host.NewLimit("ops.quotaPage", 256, 1)
 
-// getUsage returns the totals of a tree. It needs permission to list the directory, but none on its
-// descendants.
+// getUsage returns the totals of a tree, or of its next part. It needs permission to list the
+// directory.
 func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 	p, err := dfs.ParsePath(op.Path)
 	if err != nil {
@@ -27,6 +27,7 @@ func getUsage(v *view, op *proto.GetUsage) (*proto.Result, error) {
 	usage, err := v.usage(p)
 	if err == nil && usage.Directory {
 		usage.Stale = v.isTreeStale(p)
+		err = v.keepVisible(usage, n, op)
 	}
 	return &proto.Result{Usage: []*proto.Usage{usage}}, err
 }
@@ -74,7 +75,7 @@ func listQuotas(v *view, op *proto.ListQuotas) (*proto.Result, error) {
 	return res, err
 }
 
-// usage returns the usage of the entry at p.
+// usage returns the usage of the entry at p, including what the caller may not list.
 func (v *view) usage(p dfs.Path) (*proto.Usage, error) {
 	n, err := v.state.Status(v.reader, v.req, p)
 	if err == nil && n.IsDir() {

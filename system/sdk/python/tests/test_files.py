@@ -47,6 +47,24 @@ def test_failed_write_changes_nothing(fs, home):
     assert fs.cat(f"{home}/*") == {f"{home}/old": b"old"}
 
 
+def test_nothing_is_more_open_than_wished(fs, home, tmp_path):
+    private = tmp_path / "private"
+    private.touch(0o600)
+    fs.put(str(private), f"{home}/put")
+    fs.copy(f"{home}/put", f"{home}/copy")
+    fs.get(f"{home}/put", str(tmp_path / "got"))
+    assert (tmp_path / "got").stat().st_mode & 0o777 == 0o600
+
+    old = os.umask(0o077)
+    try:
+        fs.pipe(f"{home}/parent/file", b"x")
+        fs.mkdir(f"{home}/dir")
+    finally:
+        os.umask(old)
+    for name, mode in {"put": 0o600, "copy": 0o600, "parent": 0o700, "parent/file": 0o600, "dir": 0o700}.items():
+        assert fs.info(f"{home}/{name}")["mode"] & 0o777 == mode, name
+
+
 def test_errors(fs, home, control):
     fs.pipe(f"{home}/dir/file", b"x")
     control(f"private?path={home}/private")

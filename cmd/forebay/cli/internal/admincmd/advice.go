@@ -114,7 +114,7 @@ trace is incomplete.`,
 					"want a --duration above 0 and at most 168h, and a --sample above 0 and at most 1")
 			}
 
-			f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+			f, err := os.OpenFile(args[0], os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600) // It names private files.
 			if err != nil {
 				return localfile.Error(op, args[0], err)
 			}

@@ -124,6 +124,10 @@ func (d *Dialer) Connect() (*client.Client, error) {
 		Machine: locality.Machine, Zone: locality.Zone,
 	})
 
+	if !d.servesFUSE() { // There, the umask of each calling process applies.
+		cfg.Umask = host.Umask()
+	}
+
 	d.client, err = hostclient.New(hostclient.Config{
 		Config: cfg, Host: h, Coalescer: rpc.CoalescerConfig{Linger: linger},
 	})

@@ -33,7 +33,8 @@ URI may also be hf://[datasets/]ORG/NAME[@REVISION], a repository on the Hugging
 read-only, and keeps the commit that the revision has now. 'forebay fs mounts' shows that commit.
 
 A bucket or repository that is mounted with credentials is private to you, until 'forebay fs chmod' or
-the options dir_mode and file_mode give it modes.
+the options dir_mode and file_mode give it modes. A directory admits only the users who can reach it on
+its own file system, until you run 'forebay fs chmod' on PATH.
 
 By default, listings and opens see other programs' changes at once, except in bulk work.
 To access Forebay as a local file system, use 'forebay mount' instead.`,
@@ -155,7 +156,8 @@ func unmountCommand(dialer *connection.Dialer) *cobra.Command {
 		Args: cobra.MinimumNArgs(1),
 		Long: `Remove under stores that were mounted with 'forebay fs mount' from the namespace. The data in the
 under store is not changed. The command fails if a file below PATH has not been written to the
-under store yet, because that file would be lost.`,
+under store yet, because that file would be lost. It also fails if an entry has permissions that
+the under store does not keep, and would be open to more users after the next mount.`,
 		Example: "  forebay fs unmount /bucket\n  forebay fs unmount --force /hung-bucket",
 		RunE: dialer.OnTargets(func(ctx context.Context, c *client.Client, path dfs.Path) error {
 			return admin.For(c).UnmountWith(ctx, path, o)
@@ -165,6 +167,8 @@ under store yet, because that file would be lost.`,
 	cmd.Flags().BoolVarP(&o.Force, "force", "f", false,
 		"do not wait for a store that hangs: the operations in progress there fail")
 	cmd.Flags().BoolVar(&o.Discard, "discard", false, "drop the files that the under store does not have")
+	cmd.Flags().BoolVar(&o.DiscardSettings, "discard-settings", false,
+		"drop the permissions that the under store does not have, even those of private files")
 	return cmd
 }
 

@@ -57,7 +57,7 @@ files and directories.
 The master keeps the totals of every directory, so a large tree needs no walk. Its totals omit what
 other programs have changed since its directories were last listed, unless you use --sync. A tree with
 up to 10,000 known entries is first listed completely, which takes long for a large bucket that was
-never listed.`,
+never listed. The totals leave out what you may not list, except in a directory with a quota.`,
 		Example: "  forebay fs du -H /dataset /models\n  forebay fs du --sync --cached /bucket",
 	}
 
@@ -96,6 +96,10 @@ never listed.`,
 				}
 			}
 
+			if u.Hidden > 0 && !con.Quiet {
+				fmt.Fprintf(con.Err, "forebay: %s: the totals leave out the entries of %d directories that you may "+
+					"not list\n", console.Escape(string(path)), u.Hidden)
+			}
 			if u.Unloaded > 0 && !con.Quiet {
 				fmt.Fprintf(con.Err, "forebay: %s: %d directories are not fully listed, so the totals may be too low: "+
 					"use --sync\n", console.Escape(string(path)), u.Unloaded)
@@ -118,7 +122,7 @@ func currentUsage(
 		return nil, err
 	case !sync && u.Files+u.Directories > smallTree:
 		return u, nil
-	case !sync && u.Unloaded == 0: // Listing a directory syncs it if that is due.
+	case !sync && u.Unloaded == 0 && u.Hidden == 0: // Listing a directory syncs it if that is due.
 		err := c.WalkDir(ctx, string(path), func(_ string, _ *dfs.FileStatus, err error) error { return err },
 			reportUnmappable(func(err error) { problems.Add(con, err) }))
 		if err != nil {

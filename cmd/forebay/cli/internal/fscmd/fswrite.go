@@ -153,7 +153,7 @@ func copyFile(
 	if err := s.CheckCopyable(); err != nil {
 		return err
 	}
-	opts = append([]client.CreateOption{client.WithMode(snapshot.ModeOfCopy(s) &^ dfs.ModeSetID)}, opts...)
+	opts = append([]client.CreateOption{client.WithMaskedMode(snapshot.ModeOfCopy(s) &^ dfs.ModeSetID)}, opts...)
 	return c.Copy(ctx, string(s.Path), string(target), opts...)
 }
 
@@ -374,7 +374,7 @@ func remove(
 	return v.Follow(ctx, c, j)
 }
 
-// mkdirCommand applies --mode only to the last component. New parents get mode 755.
+// mkdirCommand applies --mode only to the last component. New parents get mode 755, less the umask.
 func mkdirCommand(dialer *connection.Dialer) *cobra.Command {
 	var parents bool
 	var mode string
@@ -383,14 +383,18 @@ func mkdirCommand(dialer *connection.Dialer) *cobra.Command {
 		Example: "  forebay fs mkdir -p /dataset/2026/01",
 	}
 	cmd.Flags().BoolVarP(&parents, "parents", "p", false, "create missing parents, and succeed if the directory exists")
-	cmd.Flags().StringVar(&mode, "mode", "755", "permission `bits` in octal")
+	cmd.Flags().StringVar(&mode, "mode", "", "permission `bits` in octal (default 755, less the umask)")
 
 	cmd.RunE = dialer.OnPaths(func(ctx context.Context, c *client.Client, path dfs.Path) error {
-		bits, err := ParseMode(mode)
-		if err != nil {
-			return err
+		var opts []client.MkdirOption
+		if cmd.Flags().Changed("mode") {
+			bits, err := ParseMode(mode)
+			if err != nil {
+				return err
+			}
+			opts = append(opts, client.WithMode(bits))
 		}
-		opts := []client.MkdirOption{client.WithMode(bits)}
+
 		if parents {
 			opts = append(opts, client.WithParents())
 		}

@@ -57,7 +57,7 @@ appears under its name only when it is complete. If LOCAL is -, write to standar
 	return cmd
 }
 
-// getter copies files and directories to the local disk, keeping their permission bits. It writes
+// getter copies files and directories to the local disk, with their modes less the umask. It writes
 // to temporary files, so an interrupted copy neither leaves a partial file nor destroys an old one.
 type getter struct {
 	t     *transfer
@@ -141,7 +141,7 @@ func (g *getter) copy(s *dfs.FileStatus, target string) error {
 
 	_, err = f.WriteTo(g.t.progress.Writer(part))
 	if err == nil {
-		err = part.Chmod(os.FileMode(snapshot.ModeOfCopy(s) & 0o777))
+		err = part.Chmod(os.FileMode(snapshot.ModeOfCopy(s) & 0o777 &^ host.Umask()))
 	}
 
 	if closed := part.Close(); err == nil {

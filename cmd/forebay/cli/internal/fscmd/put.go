@@ -94,7 +94,7 @@ func putCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *c
 		Args: cobra.MinimumNArgs(2),
 		Long: `Copy local files into Forebay. If PATH is an existing directory, the files are copied into it.
 Otherwise there must be only one LOCAL, and PATH is the name of its copy. If LOCAL is -, the data
-is read from standard input.`,
+is read from standard input. As with cp, a new file gets the mode of its source, less the umask.`,
 		Example: "  forebay fs put train.tar /dataset/train.tar\n  forebay fs put -r -j 8 ./images /dataset\n  tar " +
 			"c . | forebay fs put - /backup/today.tar",
 	}
@@ -205,8 +205,8 @@ func PutTarget(target dfs.Path, into bool, source string) (dfs.Path, error) {
 	return target.Join(name), nil
 }
 
-// putter copies local files and directories into the namespace. It keeps permission bits, but not
-// owners or times.
+// putter copies local files and directories into the namespace. It keeps the permission bits that
+// the umask allows, but not owners or times.
 type putter struct {
 	t         *transfer
 	c         *client.Client
@@ -276,7 +276,8 @@ func (p *putter) file(source string, target dfs.Path, info fs.FileInfo) error {
 
 // write copies r to target, and discards the new file on any error.
 func (p *putter) write(r io.Reader, target dfs.Path, mode uint32) error {
-	w, err := p.c.Create(p.t.ctx, string(target), append([]client.CreateOption{client.WithMode(mode)}, p.opts...)...)
+	opts := append([]client.CreateOption{client.WithMaskedMode(mode)}, p.opts...)
+	w, err := p.c.Create(p.t.ctx, string(target), opts...)
 	if err != nil {
 		return err
 	}
@@ -325,7 +326,7 @@ func (p *putter) walk(source string, target dfs.Path) error {
 			if err != nil {
 				return p.t.Directory(localfile.Error("put", path, err))
 			}
-			mode := client.WithMode(0o700 | uint32(info.Mode())&0o055)
+			mode := client.WithMaskedMode(0o700 | uint32(info.Mode())&0o055)
 			return p.t.Directory(p.c.Mkdir(p.t.ctx, string(at), client.WithParents(), mode))
 		}
 

@@ -43,6 +43,7 @@ from forebay._proto import Message, pb
 from forebay._readahead import Readahead, join
 from forebay._reader import OpenFile, Plan, Reader
 from forebay._transport import Credentials, Transport
+from forebay._umask import umask
 from forebay._writer import WriteOptions, Writer
 
 _COPY_BYTES = 32 << 20
@@ -382,12 +383,12 @@ class ForebayFileSystem(AsyncFileSystem):
         path = await self._new_path(path)
         if create_parents:
             await self._makedirs(posixpath.dirname(path), exist_ok=True)
-        await self._client.masters.mutate(make_directory=pb.MakeDirectory(path=path, mode=0o755))
+        await self._client.masters.mutate(make_directory=pb.MakeDirectory(path=path, mode=0o755, umask=umask()))
 
     async def _makedirs(self, path: str, exist_ok: bool = False) -> None:
         if not exist_ok:
             return await self._mkdir(path)
-        request = pb.MakeDirectory(path=await self._new_path(path), mode=0o755, recursive=True)
+        request = pb.MakeDirectory(path=await self._new_path(path), mode=0o755, recursive=True, umask=umask())
         await self._client.masters.mutate(make_directory=request)
 
     async def _rmdir(self, path: str) -> None:
@@ -566,16 +567,20 @@ class ForebayFileSystem(AsyncFileSystem):
         except IsADirectoryError:
             return os.makedirs(lpath, exist_ok=True)
         callback.set_size(file.ref.length)
-        with nullcontext(lpath) if hasattr(lpath, "write") else open(lpath, "wb") as out:
+
+        def opener(path: str, flags: int) -> int:  # A copy is no more open than its source.
+            return os.open(path, flags, 0o666 & (file.status.mode | 0o600))
+
+        with nullcontext(lpath) if hasattr(lpath, "write") else open(lpath, "wb", opener=opener) as out:
             for offset in range(0, file.ref.length, _COPY_BYTES):
                 callback.relative_update(out.write(await reader.read(file, offset, offset + _COPY_BYTES)))
 
     # Writes.
 
     @asynccontextmanager
-    async def _writing(self, path: str, mode: str) -> AsyncIterator[Writer]:
+    async def _writing(self, path: str, mode: str, source_mode: int = 0o644) -> AsyncIterator[Writer]:
         """Returns a Writer that is closed at the end of the block, or aborted after an exception."""
-        writer = await self._create(path, "x" if mode == "create" else "w")
+        writer = await self._create(path, "x" if mode == "create" else "w", 0o644 & (source_mode | 0o600))
         try:
             yield writer
         except BaseException:
@@ -583,12 +588,12 @@ class ForebayFileSystem(AsyncFileSystem):
             raise
         await writer.close()
 
-    async def _create(self, path: str, mode: str) -> Writer:
+    async def _create(self, path: str, mode: str, permissions: int = 0o644) -> Writer:
         attempts = _APPEND_ATTEMPTS if mode == "a" else 1
         while True:
             writer, attempts = Writer(*self._client, self._write_options), attempts - 1
             try:
-                await writer.create(await self._new_path(path), mode)
+                await writer.create(await self._new_path(path), mode, permissions)
                 return writer
             except ForebayError as e:  # The file that an append extends may have changed after its lookup.
                 if attempts == 0 or e.kind not in ("STALE", "ALREADY_EXISTS"):
@@ -615,8 +620,9 @@ class ForebayFileSystem(AsyncFileSystem):
         if os.path.isdir(lpath):
             return await self._makedirs(rpath, exist_ok=True)
         with open(lpath, "rb") as source:
-            callback.set_size(os.fstat(source.fileno()).st_size)
-            async with self._writing(rpath, mode) as writer:
+            stat = os.fstat(source.fileno())
+            callback.set_size(stat.st_size)
+            async with self._writing(rpath, mode, stat.st_mode) as writer:
                 while data := source.read(_COPY_BYTES):
                     await writer.write(data)
                     callback.relative_update(len(data))
@@ -627,7 +633,7 @@ class ForebayFileSystem(AsyncFileSystem):
             file = await reader.open(self._path(path1))
         except IsADirectoryError:
             return await self._makedirs(path2, exist_ok=True)
-        async with self._writing(path2, "overwrite") as writer:
+        async with self._writing(path2, "overwrite", file.status.mode) as writer:
             for offset in range(0, file.ref.length, _COPY_BYTES):
                 await writer.write(await reader.read(file, offset, offset + _COPY_BYTES))
 

@@ -13,6 +13,7 @@ from forebay._errors import ForebayError, make_error
 from forebay._masters import Masters, Retry
 from forebay._proto import Message, pb
 from forebay._reader import FAILS_OVER, OpenFile, Reader
+from forebay._umask import umask
 
 _PAGE_BYTES = 1 << 20
 _MEMORY_BYTES = 16 << 20
@@ -56,8 +57,8 @@ class Writer:
         """Whether this process has yet to close or abort the write."""
         return self._keep_alive is not None and not self.inherited
 
-    async def create(self, path: str, mode: str) -> None:
-        """Begins the write in the mode "w", "x" or "a"."""
+    async def create(self, path: str, mode: str, permissions: int = 0o644) -> None:
+        """Begins the write in the mode "w", "x" or "a". A new file gets the permissions, less the umask."""
         base = None
         if mode == "a":
             try:
@@ -65,8 +66,8 @@ class Writer:
             except FileNotFoundError:
                 mode = "x"
         request = pb.CreateFile(
-            path=path, mode=0o644, recursive=True, overwrite=mode != "x", block_size=self._options.block_size,
-            replication_durable=self._options.replicas, atomic=base is None,
+            path=path, mode=permissions, recursive=True, overwrite=mode != "x", block_size=self._options.block_size,
+            replication_durable=self._options.replicas, atomic=base is None, umask=umask(),
         )  # fmt: skip
         if base:
             request.path, request.if_inode, request.if_version = base.status.path, base.ref.inode, base.ref.version

@@ -131,7 +131,12 @@ public final class ForebayClient implements Closeable {
 
   /** Begins to write a file with the given permission bits. */
   public FileOutput create(String path, int mode, CreateFlag... flags) throws IOException {
-    CreateFile.Builder request = CreateFile.newBuilder().setPath(path).setMode(mode)
+    return create(path, mode, 0, flags);
+  }
+
+  /** Begins to write a file with the given permission bits. Missing parents get 0755, less parentUmask. */
+  public FileOutput create(String path, int mode, int parentUmask, CreateFlag... flags) throws IOException {
+    CreateFile.Builder request = CreateFile.newBuilder().setPath(path).setMode(mode).setUmask(parentUmask).setExactMode(true)
         .setOverwrite(Arrays.asList(flags).contains(CreateFlag.OVERWRITE))
         .setRecursive(Arrays.asList(flags).contains(CreateFlag.PARENTS));
     return new FileOutput(this, request, null);
@@ -155,7 +160,13 @@ public final class ForebayClient implements Closeable {
 
   /** Creates a directory. With parents, it creates those too, and succeeds if the directory exists. */
   public void mkdir(String path, int mode, boolean parents) throws IOException {
-    masters.mutate(Operation.newBuilder().setMakeDirectory(MakeDirectory.newBuilder().setPath(path).setMode(mode).setRecursive(parents)));
+    mkdir(path, mode, 0, parents);
+  }
+
+  /** Like {@link #mkdir(String, int, boolean)}. Missing parents get 0755, less parentUmask. */
+  public void mkdir(String path, int mode, int parentUmask, boolean parents) throws IOException {
+    MakeDirectory.Builder request = MakeDirectory.newBuilder().setPath(path).setMode(mode).setRecursive(parents);
+    masters.mutate(Operation.newBuilder().setMakeDirectory(request.setUmask(parentUmask).setExactMode(true)));
   }
 
   /** Renames a file or directory within one under store. That is atomic for Forebay's clients. */

@@ -17,8 +17,7 @@ public final class TreeUsage {
 
   /** Implements {@link ForebayClient#usage}. */
   static TreeUsage of(ForebayClient client, String path) throws IOException {
-    Operation.Builder get = Operation.newBuilder().setGetUsage(GetUsage.newBuilder().setPath(path));
-    Usage usage = client.namespace.read(get).getUsage(0);
+    Usage usage = known(client, path);
     if (usage.getUnloaded() == 0 && !usage.getStale()) {
       return new TreeUsage(usage);
     }
@@ -30,11 +29,30 @@ public final class TreeUsage {
       failure = e;
     }
 
-    usage = client.namespace.read(get).getUsage(0);
+    usage = known(client, path);
     if (failure != null && usage.getUnloaded() > 0) {
       throw failure;
     }
     return new TreeUsage(usage);
+  }
+
+  /** Returns the totals that the master knows, which it sends in parts to an ordinary user. */
+  private static Usage known(ForebayClient client, String path) throws IOException {
+    Usage.Builder total = part(client, path, "").toBuilder();
+    while (!total.getNext().isEmpty()) {
+      Usage part = part(client, path, total.getNext());
+      total.setFiles(total.getFiles() + part.getFiles());
+      total.setDirectories(total.getDirectories() + part.getDirectories());
+      total.setBytes(total.getBytes() + part.getBytes());
+      total.setUnloaded(total.getUnloaded() + part.getUnloaded());
+      total.setNext(part.getNext());
+    }
+    return total.build();
+  }
+
+  private static Usage part(ForebayClient client, String path, String after) throws IOException {
+    GetUsage.Builder get = GetUsage.newBuilder().setPath(path).setAfter(after);
+    return client.namespace.read(Operation.newBuilder().setGetUsage(get)).getUsage(0);
   }
 
   /** Syncs a tree. If a directory cannot be listed, it syncs the others and then throws the reason. */

@@ -253,7 +253,8 @@ public final class ForebayFileSystem extends FileSystem {
       flags.add(ForebayClient.CreateFlag.PARENTS);
     }
     int mode = modeOf(permission == null ? FsPermission.getFileDefault() : permission);
-    return stream(path, Errors.get(path, () -> client.create(countWrite(path), mode, flags.toArray(new ForebayClient.CreateFlag[0]))));
+    ForebayClient.CreateFlag[] all = flags.toArray(new ForebayClient.CreateFlag[0]);
+    return stream(path, Errors.get(path, () -> client.create(countWrite(path), mode, umask(), all)));
   }
 
   @Override
@@ -266,6 +267,10 @@ public final class ForebayFileSystem extends FileSystem {
     return new FSDataOutputStream(new ForebayOutputStream(path, file, downgrade, warnedOfSync), statistics, file.length());
   }
 
+  private int umask() {
+    return FsPermission.getUMask(getConf()).toShort();
+  }
+
   private int modeOf(FsPermission permission) {
     return permission.applyUMask(FsPermission.getUMask(getConf())).toShort();
   }
@@ -273,7 +278,7 @@ public final class ForebayFileSystem extends FileSystem {
   @Override
   public boolean mkdirs(Path path, FsPermission permission) throws IOException {
     int mode = modeOf(permission == null ? FsPermission.getDirDefault() : permission);
-    Errors.run(path, () -> client.mkdir(countWrite(path), mode, true));
+    Errors.run(path, () -> client.mkdir(countWrite(path), mode, umask(), true));
     return true;
   }
 
