@@ -243,6 +243,28 @@ func TestMountStoreForOtherUsers(t *testing.T) {
 	m.ok("chmod 600 mnt/f; stat -c %A dir/f; umount mnt", "-rw-------")
 }
 
+// TestMountStoreKeepsPrivateModes checks that nothing but the user empties a cache that alone knows
+// that a file is private.
+func TestMountStoreKeepsPrivateModes(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "secret")
+	m := newMachine(t, ordinaryUser).with(b.variables()...)
+	const mount = "forebay mount s3://data mnt --background --cache-dir cache"
+	m.ok("mkdir mnt dir; " + mount + "; cat mnt/file; chmod 600 mnt/file; forebay umount mnt")
+
+	m.fails(mount+" -O dir_mode=777", "private files")
+
+	m.ok("touch -d '40 days ago' cache/s3-*/mount.json")
+	m.ok("forebay mount dir mnt --background --cache-dir cache; forebay umount mnt; test ! -e cache/s3-*/state/worker")
+	m.ok(mount+"; stat -c %A mnt/file", "-rw-------")
+	m.ok("cat mnt/file", "secret")
+	m.ok("forebay admin doctor mnt", "no problems")
+
+	m.ok("forebay umount mnt; rm -r cache/s3-*/state/journal")
+	m.fails(mount, "private files")
+	m.ok("rm -r cache/s3-*/state; "+mount+"; stat -c %A mnt/file; forebay umount mnt", "-rw-r--r--")
+}
+
 // TestMountStoreUploadsCacheOnlyFiles checks that an unmount uploads files that another client has
 // written only to the cache.
 func TestMountStoreUploadsCacheOnlyFiles(t *testing.T) {

@@ -39,7 +39,8 @@ const (
 	stateDir   = "state"
 	removedDir = "removed" // holds the state while it is being removed
 	// workerIDFile identifies a cache without its lock and record. It may have pending files.
-	workerIDFile = stateDir + "/worker/worker.id"
+	workerIDFile = workerDir + "/worker.id"
+	workerDir    = stateDir + "/worker" // has the cached data
 
 	// maxIdle is how long a cache is kept after its last use.
 	maxIdle = 30 * 24 * time.Hour
@@ -82,6 +83,8 @@ type Record struct {
 
 	// Persisted means that the last FUSE mount ended with all of its files in the store.
 	Persisted bool `json:"persisted"`
+	// Unrestricted means that no file would be open to more users if the cache were emptied.
+	Unrestricted bool `json:"unrestricted,omitempty"`
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
 	Stuck string `json:"stuck,omitempty"`
 
@@ -515,7 +518,14 @@ func (d *Dir) isObsolete(now time.Time) bool {
 }
 
 // remove deletes d. The record goes last, so that an interrupted removal is repeated later.
+//
+// The metadata stays if it may have the only record that a file is private.
 func (d *Dir) remove() {
+	if d.HoldsRestrictions() {
+		_ = d.removeAtomically(filepath.Join(d.Path, workerDir)) // The next mount tries again.
+		return
+	}
+
 	if d.RemoveState() != nil {
 		return
 	}
@@ -535,14 +545,24 @@ func (d *Dir) StateDir() string { return filepath.Join(d.Path, stateDir) }
 // HasState reports whether StateDir may exist.
 func (d *Dir) HasState() bool { return d.mayHave(stateDir) }
 
+// HoldsRestrictions reports whether StateDir may have permissions that the store lacks, without
+// which a file would be open to more users.
+func (d *Dir) HoldsRestrictions() bool {
+	r := &d.Record
+	return !r.Unrestricted && !r.POSIX && !r.SnapshotsOnly && r.Commit == "" && d.HasState()
+}
+
 // RemoveState removes StateDir. If it is interrupted, StateDir is either whole or gone.
-func (d *Dir) RemoveState() error {
+func (d *Dir) RemoveState() error { return d.removeAtomically(d.StateDir()) }
+
+// removeAtomically removes StateDir or a directory in it, either of which has the cached data.
+func (d *Dir) removeAtomically(dir string) error {
 	removed := filepath.Join(d.Path, removedDir)
 	if err := os.RemoveAll(removed); err != nil {
 		return dirError(err, d.Path)
 	}
 
-	if err := os.Rename(d.StateDir(), removed); err != nil && !errors.Is(err, os.ErrNotExist) {
+	if err := os.Rename(dir, removed); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return dirError(err, d.Path)
 	}
 	if err := os.RemoveAll(removed); err != nil {

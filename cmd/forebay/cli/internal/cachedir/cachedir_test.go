@@ -134,6 +134,9 @@ func TestIdleCachesAreRemoved(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(staging, "unsent-1-file"), []byte("data"), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	for _, d := range dirs {
+		d.Record.Unrestricted = true
+	}
 	end(t, dirs["idle"], true)
 	end(t, dirs["pending"], false)
 	end(t, dirs["unsent"], true)
@@ -146,6 +149,24 @@ func TestIdleCachesAreRemoved(t *testing.T) {
 				t.Errorf("after %v, the %s cache: %v", idle, name, err)
 			}
 		}
+	}
+}
+
+// TestIdleCacheKeepsRestrictions checks that a cache with private files loses only its data.
+func TestIdleCacheKeepsRestrictions(t *testing.T) {
+	root := t.TempDir()
+	now := diskTime(t)
+	d := claim(t, root, "s3://idle", "/idle", now)
+	for _, name := range []string{workerDir, stateDir + "/metadata"} {
+		if err := os.Mkdir(filepath.Join(d.Path, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	end(t, d, true)
+
+	claim(t, root, "s3://new", "/new", now.Add(2*maxIdle)).Release()
+	if d.mayHave(workerDir) || !d.mayHave(stateDir+"/metadata") || !d.mayHave(recordFile) {
+		t.Error("the cache has kept its data, or lost its metadata")
 	}
 }
 

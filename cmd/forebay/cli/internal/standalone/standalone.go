@@ -353,7 +353,9 @@ func (s *Store) validate(ctx context.Context) error {
 func (s *Store) startRun(ctx context.Context) error {
 	record := &s.Dir.Record
 	nonePending := record.Persisted
+	unrestricted := !s.Dir.HoldsRestrictions()
 	record.Persisted = false
+	record.Unrestricted = false
 	record.Stuck = ""
 	if err := s.Dir.Save(); err != nil {
 		return err
@@ -361,10 +363,14 @@ func (s *Store) startRun(ctx context.Context) error {
 
 	err := s.startServers(ctx)
 	if dfs.IsKind(err, dfs.Corrupted) && nonePending {
-		err = s.startEmpty(ctx)
+		err = s.checkEmptying(unrestricted, "it is damaged or was partly deleted")
+		if err == nil {
+			err = s.startEmpty(ctx)
+		}
 	}
 	if err != nil {
 		record.Persisted = nonePending // Nothing was written.
+		record.Unrestricted = unrestricted
 		return errors.Join(err, s.Dir.Save())
 	}
 	return nil
@@ -389,9 +395,16 @@ func (s *Store) discard(ctx context.Context) error {
 		if err := s.Persist(ctx, func(int) {}); err != nil {
 			return fmt.Errorf("%w; if this repeats, mount with the earlier options", err)
 		}
+
+		s.recordRestrictions()
 		if err := s.stopServers(); err != nil {
 			return err
 		}
+	}
+
+	why := "it was filled with other options " + s.Dir.Record.Options
+	if err := s.checkEmptying(!s.Dir.HoldsRestrictions(), why); err != nil {
+		return err
 	}
 	return s.Dir.RemoveState()
 }
@@ -593,6 +606,7 @@ func (s *Store) Close() error {
 	if s.stopRecording != nil {
 		s.stopRecording()
 		s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
+		s.recordRestrictions()
 		_ = s.Dir.Save() // With the old record, the next run assumes a crash, which is harmless.
 	}
 	return s.stopServers()
