@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/forebay/forebay/fuse/csi/mounter"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/client/hostclient"
@@ -63,7 +64,7 @@ var plainName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9.-]{0,127}$`)
 
 // parseParameters returns the settings of a new volume from the parameters of its storage class.
 func parseParameters(name string, parameters map[string]string) (settings, error) {
-	s := settings{Mode: 0o777, Owner: "root", Group: "root"}
+	s := settings{Mode: mounter.UnclaimedMode, Owner: "root", Group: "root"}
 	parent := dfs.Path("/volumes")
 	for _, key := range slices.Sorted(maps.Keys(parameters)) {
 		var err error

@@ -283,6 +283,7 @@ func TestDriver(t *testing.T) {
 		run  func(*testing.T)
 	}{
 		{"sanity", d.testSanity}, {"quota", d.testQuota}, {"static", d.testStatic}, {"identity", d.testIdentity},
+		{"fsGroup", d.testFSGroup},
 		{"mount points", d.testMountPoints}, {"plugin killed", d.testPluginKilled}, {"pod killed", d.testPodKilled},
 		{"unsent files", d.testUnsent}, {"small disk", d.testSmallDisk}, {"daemon hangs", d.testDaemonHangs},
 		{"mounter killed", d.testMounterKilled}, {"mounter stopped", d.testMounterStopped},
@@ -484,6 +485,33 @@ func (d *driver) testIdentity(t *testing.T) {
 		t.Errorf("the file has the status %+v, %v", s, err)
 	}
 	v.remove(target)
+}
+
+// testFSGroup checks that a new volume is closed to others, and goes to the first pod's fsGroup.
+func (d *driver) testFSGroup(t *testing.T) {
+	v := d.dynamic(t, 1<<20, nil)
+	publish := func(group string, readOnly bool) string {
+		v.request.VolumeCapability.GetMount().VolumeMountGroup = group
+		return v.publish(readOnly)
+	}
+	write := func(target string, group uint32) error {
+		cmd := exec.Command("sh", "-c", `echo hello >>"$0/file"`, target)
+		credential := &syscall.Credential{Uid: 4321, Gid: 4321, Groups: []uint32{group}}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: credential}
+		return cmd.Run()
+	}
+
+	plain, reader := publish("", false), publish("4000", true)
+	if write(plain, 4000) == nil {
+		t.Error("any user could write to a new volume")
+	}
+
+	first, second := publish("5000", false), publish("6000", false)
+	must(t, write(first, 5000))
+	if write(second, 6000) == nil {
+		t.Error("a second group has taken the volume over")
+	}
+	v.remove(plain, reader, first, second)
 }
 
 // testMountPoints checks that requests cannot mount outside the kubelet's directory, unmount other

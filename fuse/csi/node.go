@@ -31,6 +31,7 @@ func (*Node) NodeGetCapabilities(
 	response := &spec.NodeGetCapabilitiesResponse{}
 	for _, t := range []spec.NodeServiceCapability_RPC_Type{
 		spec.NodeServiceCapability_RPC_STAGE_UNSTAGE_VOLUME, spec.NodeServiceCapability_RPC_GET_VOLUME_STATS,
+		spec.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP,
 	} {
 		response.Capabilities = append(response.Capabilities, &spec.NodeServiceCapability{
 			Type: &spec.NodeServiceCapability_Rpc{Rpc: &spec.NodeServiceCapability_RPC{Type: t}},
@@ -97,6 +98,10 @@ func (n *Node) NodePublishVolume(
 		return nil, err
 	}
 	target := mounter.Target{Path: r.TargetPath, ReadOnly: r.Readonly || readsOnly(r.VolumeCapability)}
+	target.Group, err = groupOf(r.VolumeCapability)
+	if err != nil {
+		return nil, err
+	}
 	return &spec.NodePublishVolumeResponse{}, n.Mounter.Bind(ctx, v, target)
 }
 

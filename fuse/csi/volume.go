@@ -1,11 +1,13 @@
 package csi
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"maps"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
@@ -82,4 +84,15 @@ func readsOnly(c *spec.VolumeCapability) bool {
 	mode := c.GetAccessMode().GetMode()
 	return mode == spec.VolumeCapability_AccessMode_SINGLE_NODE_READER_ONLY ||
 		mode == spec.VolumeCapability_AccessMode_MULTI_NODE_READER_ONLY
+}
+
+// groupOf returns the fsGroup of the pod that c is for, or 0 if it has none.
+func groupOf(c *spec.VolumeCapability) (int, error) {
+	text := c.GetMount().GetVolumeMountGroup()
+	id, err := strconv.ParseUint(cmp.Or(text, "0"), 10, 31)
+	if err != nil {
+		return 0, dfs.Errorf(dfs.InvalidArgument, "check the volume's capabilities", "",
+			"the mount group is %q: want a numeric ID", text)
+	}
+	return int(id), nil
 }

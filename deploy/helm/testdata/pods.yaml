@@ -7,7 +7,7 @@ metadata: {name: steady, labels: {app: steady}}
 spec:
   restartPolicy: Never
   tolerations: [{operator: Exists}]
-  securityContext: {runAsUser: 1000, runAsGroup: 1000}
+  securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000}
   containers:
     - name: steady
       image: forebay:0.1.0

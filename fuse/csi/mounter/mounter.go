@@ -65,6 +65,7 @@ type Mounter struct {
 	cfg        Config
 	store      *store
 	statfs     singleflight.Group // by volume ID, so that a daemon that hangs blocks only one thread
+	claims     singleflight.Group // likewise, for claimForGroup
 	daemons    sync.WaitGroup     // all child processes, including those of volumes that were unmounted
 	oomWarning sync.Once
 

@@ -35,6 +35,7 @@ type Volume struct {
 type Target struct {
 	Path     string `json:"path"`
 	ReadOnly bool   `json:"readOnly"`
+	Group    int    `json:"-"` // the pod's fsGroup, or 0; see UnclaimedMode
 }
 
 // Status describes a volume and the bind mounts that it should have.
@@ -60,6 +61,7 @@ type Amount struct {
 type request struct {
 	Volume Volume `json:"volume"`
 	Target Target `json:"target"`
+	Group  int    `json:"group,omitempty"` // Target.Group, which is not part of a volume's record
 }
 
 type response struct {
@@ -123,7 +125,12 @@ func (m *Mounter) handler() http.Handler {
 	}
 
 	handle("mount", func(ctx context.Context, r request, _ *response) error { return m.mount(ctx, r.Volume, nil) })
-	handle("bind", func(ctx context.Context, r request, _ *response) error { return m.mount(ctx, r.Volume, &r.Target) })
+	handle("bind", func(ctx context.Context, r request, _ *response) error {
+		if err := m.mount(ctx, r.Volume, &r.Target); err != nil {
+			return err
+		}
+		return m.claimForGroup(ctx, r)
+	})
 	handle("unbind", func(ctx context.Context, r request, _ *response) error {
 		return m.unbind(ctx, r.Volume.ID, r.Target.Path)
 	})
@@ -169,14 +176,14 @@ func (c *Client) Mount(ctx context.Context, v Volume) error {
 
 // Bind is like Mount, but also creates the directory t.Path and binds the FUSE mount there.
 func (c *Client) Bind(ctx context.Context, v Volume, t Target) error {
-	_, err := c.call(ctx, "bind", request{v, t})
+	_, err := c.call(ctx, "bind", request{v, t, t.Group})
 	return err
 }
 
 // Unbind undoes Bind for one target. It returns Conflict if that mount is in use, or if the
 // directory under it is not empty.
 func (c *Client) Unbind(ctx context.Context, id, target string) error {
-	_, err := c.call(ctx, "unbind", request{Volume{ID: id}, Target{Path: target}})
+	_, err := c.call(ctx, "unbind", request{Volume: Volume{ID: id}, Target: Target{Path: target}})
 	return err
 }
 
@@ -188,7 +195,7 @@ func (c *Client) Unmount(ctx context.Context, id, point string) error {
 
 // Usage returns the usage of a volume, or NotFound unless path is its mount point or a target.
 func (c *Client) Usage(ctx context.Context, id, path string) (Usage, error) {
-	out, err := c.call(ctx, "usage", request{Volume{ID: id}, Target{Path: path}})
+	out, err := c.call(ctx, "usage", request{Volume: Volume{ID: id}, Target: Target{Path: path}})
 	return out.Usage, err
 }
 

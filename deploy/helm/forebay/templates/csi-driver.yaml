@@ -7,7 +7,8 @@ metadata:
     {{- include "forebay.labels" (list $ "csi") | nindent 4 }}
 spec:
   attachRequired: false
-  # Otherwise the kubelet would change the group and mode of every file in a volume.
+  # Otherwise the kubelet would change the group and mode of every file in a volume. It still passes
+  # fsGroup to the driver, which has the capability VOLUME_MOUNT_GROUP.
   fsGroupPolicy: None
   # Inline volumes would let the author of any pod choose a directory.
   volumeLifecycleModes: [Persistent]
