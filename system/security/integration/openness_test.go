@@ -11,7 +11,6 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/node/testcluster"
@@ -27,7 +26,8 @@ func TestStoreBelowPrivateDirectory(t *testing.T) {
 	other := f.client(h)
 	wantAccess := func(step, path string, want bool) {
 		t.Helper()
-		_, err := other.Stat(f.ctx, path, client.WithSyncInterval(0))
+		f.mustRun("fs", "ls", "--sync", "0s", filepath.Dir(path))
+		_, err := other.Stat(f.ctx, path)
 		if (want && err != nil) || (!want && !dfs.IsKind(err, dfs.PermissionDenied)) {
 			t.Errorf("%s: another user got %v for %s", step, err, path)
 		}
@@ -42,7 +42,6 @@ func TestStoreBelowPrivateDirectory(t *testing.T) {
 	f.mustRun("fs", "mount", "/data", link)
 	wantAccess("a private home", "/data/f", false)
 	f.ok(os.Chmod(home, 0o711))
-	f.mustRun("fs", "ls", "/data") // A request that is refused causes no sync.
 	wantAccess("a home that was opened", "/data/f", true)
 	f.ok(os.Chmod(home, 0o700))
 	wantAccess("a home that was closed", "/data/f", false)
@@ -51,7 +50,6 @@ func TestStoreBelowPrivateDirectory(t *testing.T) {
 	wantAccess("a store that was shared", "/data/f", true)
 
 	f.ok(os.Chmod(f.dir, 0o700))
-	f.mustRun("fs", "ls", "/")
 	wantAccess("a private root store", "/data", false)
 }
 

@@ -360,6 +360,9 @@ func unmountLocked(
 	ctx context.Context, c *call, r namespace.Request, p dfs.Path, op *proto.UnmountUfs,
 ) (*proto.Result, error) {
 	if mayUnmount(c, r, p) {
+		if err := c.State.DatasetSnapshots().CheckUnmountable(p); err != nil { // No flag overrides this.
+			return nil, err
+		}
 		if err := checkNothingLost(ctx, c, p, op); err != nil {
 			return nil, err
 		}

@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
+	"github.com/forebay/forebay/system/snapshot"
 )
 
 // checkNothingOpened returns Conflict if an entry of the store at p would be open to more users
@@ -20,12 +21,20 @@ func checkNothingOpened(ctx context.Context, c *call, p dfs.Path) error {
 		return err
 	}
 	return dfs.Errorf(dfs.Conflict, "unmount", string(p), "the under store does not keep the permissions of %q "+
-		"(mode %04o, owner %s:%s), so the next mount would open it to more users: change the mount with "+
+		"(mode %04o, owner %s:%s), so the next mount could open it to more users: change the mount with "+
 		"'forebay fs mount update' instead, or add --discard-settings", at, n.Mode, n.Owner, n.Group)
 }
 
 // FindRestricted returns the first entry at or below p for which namespace.WouldOpen holds, or nil.
+// A dataset snapshot that is closed to anyone counts too, because its store has only the
+// permissions with which it was created.
 func (x *Executor) FindRestricted(ctx context.Context, p dfs.Path) (found dfs.Path, _ *inodestore.Inode, _ error) {
+	for _, s := range x.State.DatasetSnapshots().List(p, true, "") {
+		if s.Mode != 0o444 && !s.Removing {
+			return snapshot.Root(s), &inodestore.Inode{Mode: s.Mode, Owner: s.Owner, Group: s.Group}, nil
+		}
+	}
+
 	var restricted *inodestore.Inode
 	mounts := x.State.Mounts()
 	err := x.WalkWithParents(ctx, p, func(at dfs.Path, parent, n *inodestore.Inode) error {
