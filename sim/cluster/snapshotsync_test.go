@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/job"
+	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/snapshot/repository"
 	"github.com/forebay/forebay/system/ufs"
 )
@@ -88,6 +89,23 @@ func TestSnapshotSurvivesUnmount(t *testing.T) {
 	r.step("unmount", func(ctx context.Context) error { return r.api.Unmount(ctx, "/again") })
 	r.mountAgain(nil)
 	r.wantReadAs("root", againFile, 0)
+}
+
+// TestUnmountKeepsSnapshotPrivate checks that an unmount does not undo a chmod of a snapshot.
+func TestUnmountKeepsSnapshotPrivate(t *testing.T) {
+	r := newSnapshotRig(t, 1, true, 3, 3)
+	r.mountAgain(nil)
+	r.finish(r.submitJob(admin.SnapshotOptions{}.Job(job.CreateSnapshot, "/again/data", "v1")))
+	r.step("chmod and unmount", func(ctx context.Context) error {
+		private := &proto.SetSnapshotAccess{Path: "/again/data", Name: "v1", Mode: new(uint32(0o400))}
+		if err := r.api.SetSnapshotAccess(ctx, private); err != nil {
+			return err
+		}
+		if err := r.api.Unmount(ctx, "/again"); !dfs.IsKind(err, dfs.Conflict) {
+			t.Errorf("got %v, want Conflict", err)
+		}
+		return nil
+	})
 }
 
 // TestFoundSnapshotWidensNoAccess checks that a public snapshot shows no user a file that is
