@@ -238,7 +238,8 @@ func TestWaitingRenameYieldsToUnmount(t *testing.T) {
 					}
 				}
 				return errors.Join(
-					admin.For(c).UnmountWith(ctx, "/m", admin.UnmountOptions{Force: true}), c.Mkdir(ctx, "/m"))
+					admin.For(c).UnmountWith(ctx, "/m", admin.UnmountOptions{Force: true, DiscardSettings: true}),
+					c.Mkdir(ctx, "/m"))
 			})
 			s.wantProblem("rename", false)
 		})

@@ -26,7 +26,7 @@ func TestStoreBelowPrivateDirectory(t *testing.T) {
 	other := f.client(h)
 	wantAccess := func(step, path string, want bool) {
 		t.Helper()
-		f.mustRun("fs", "ls", "--sync", "0s", filepath.Dir(path))
+		f.mustRun("fs", "stat", filepath.Dir(path)) // Otherwise a change is seen after the sync interval.
 		_, err := other.Stat(f.ctx, path)
 		if (want && err != nil) || (!want && !dfs.IsKind(err, dfs.PermissionDenied)) {
 			t.Errorf("%s: another user got %v for %s", step, err, path)
