@@ -1,6 +1,5 @@
-"""Only a deliberate close publishes a file, whatever wraps it."""
+"""A file is published whole or not at all, whatever wraps it and however it ends."""
 
-import asyncio
 import contextlib
 import gc
 import io
@@ -50,27 +49,90 @@ def test_with_block(fs, path, kind):
         assert written.read() == b"new"
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # A cycle is finalized in any order.
+def read(fs, path, kind):
+    with fs.open(path, compression=kind if kind in fsspec.available_compressions() else None) as written:
+        return written.read()
+
+
+def run(path, program):
+    prelude = f"import fsspec, gzip, io, json, os, sys; fs = fsspec.filesystem('forebay'); path = {path!r}\n"
+    command = [sys.executable, "-c", prelude + program]
+    return subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # A BufferedWriter is closed twice.
 @pytest.mark.parametrize("cycle", [False, True])
 @pytest.mark.parametrize("kind", OPENERS)
 def test_garbage_collected(fs, path, kind, cycle):
-    with pytest.warns(UserWarning, match="never closed"):
-        holder = [OPENERS[kind](fs, path).__enter__()]
-        write(holder[0])
-        holder.append(holder if cycle else None)
-        del holder
+    holder = [OPENERS[kind](fs, path).__enter__()]
+    holder[0].write("new" if isinstance(holder[0], io.TextIOBase) else b"new")
+    if cycle and kind == "buffered":
+        holder[0].flush()  # In a cycle, Python may close the buffer before its text, even with open().
+    holder.append(holder if cycle else None)
+    del holder
+    if cycle or kind == "zip":  # That codec makes a cycle.
         gc.collect()
+    assert read(fs, path, kind) == b"new"
+
+
+@pytest.mark.parametrize(
+    ("kind", "program"),
+    [
+        ("", "fs.open(path, 'w').write('new')"),
+        ("", "f = fs.open(path, 'w'); f.write('new')"),
+        ("", "f = fs.open(path, 'wb'); f.write(b'new'); sys.exit()"),
+        ("", "f = io.TextIOWrapper(io.BufferedWriter(fs.open(path, 'wb'))); f.write('new')"),
+        ("gzip", "f = gzip.open(fs.open(path, 'wb'), 'wt'); f.write('new')"),
+        ("gzip", "with gzip.open(fs.open(path, 'wb'), 'wt') as f: f.write('new')"),
+        ("xz", "f = fsspec.open('forebay://' + path, 'wt', compression='xz').open(); f.write('new')"),
+        ("zip", "import zipfile; f = zipfile.ZipFile(fs.open(path, 'wb'), 'w'); vars(f); f.writestr('a', 'new')"),
+        (
+            "",
+            "import gc; gc.disable(); f = [fs.open(path, 'w')]; f[0].write('new'); f.append(f); del f\n"
+            "fs.loop.call_soon_threadsafe(gc.collect); fs.ls('/')",
+        ),
+        (
+            "",
+            "import multiprocessing\n"
+            "def child(): global f; f = fs.open(path, 'w'); f.write('new')\n"
+            "multiprocessing.get_context('fork').Process(target=child).start()",
+        ),
+    ],
+)
+def test_exit_publishes(fs, path, kind, program):
+    done = run(path, program)
+    assert (done.returncode, done.stderr) == (0, "")
+    assert read(fs, path, kind) == b"new"
+
+
+def test_uncaught_exception_discards(fs, path):
+    done = run(path, "json.dump([1, object()], fs.open(path, 'w'))")
+    assert done.returncode == 1 and "discarding the write" in done.stderr
     assert fs.cat(path) == b""
 
 
-def test_garbage_collected_in_a_coroutine(fs, path):
-    async def forget():
-        file = await fsspec.filesystem("forebay", asynchronous=True).open_async(path, "wb")
-        await file.write(b"new")
-
-    with pytest.warns(UserWarning, match="never closed"):
-        asyncio.run(forget())
-    assert fs.cat(path) == b""
+@pytest.mark.parametrize(
+    "program",
+    [
+        "f = fs.open(path + '2', 'x'); f.write('new'); fs.touch(path + '2')",
+        "f = fs.open(path + '2', 'x'); f.write('new'); fs.touch(path + '2'); del f",
+        "f = fs.open(path + '2', 'xb'); fs.touch(path + '2')",
+        "import asyncio\n"
+        "async def forget(): await fsspec.filesystem('forebay', asynchronous=True).open_async(path, 'wb')\n"
+        "asyncio.run(forget())",
+        "import threading; opened = threading.Event()\n"
+        "def save():\n"
+        "    with fs.open(path, 'wb') as f: f.write(b'half'); opened.set(); threading.Event().wait()\n"
+        "threading.Thread(target=save, daemon=True).start(); opened.wait()",
+        "import multiprocessing\n"
+        "def child(): f = fs.open(path + '2', 'x'); fs.touch(path + '2')\n"
+        "p = multiprocessing.get_context('fork').Process(target=child); p.start(); p.join(); sys.exit(p.exitcode)",
+    ],
+)
+def test_loss_fails_the_exit(fs, path, program):
+    done = run(path, f"print('buffered')\n{program}")
+    assert done.returncode == 120 and "was never closed" in done.stderr
+    assert (fs.cat(path), done.stdout) == (b"", "buffered\n")
 
 
 def test_owner_outlives_a_wrapper(fs, path):
@@ -168,18 +230,18 @@ def test_transaction_with_an_unclosed_file(fs, home):
 
 
 def test_fork_and_exit(fs, home):
-    """A child neither publishes nor aborts its parent's write, and an exit publishes nothing."""
+    """A child neither publishes nor aborts its parent's write, whether or not that is ever closed."""
     program = f"""
 import fsspec, os, sys
 fs = fsspec.filesystem("forebay")
-left = fs.open("{home}/left", "wt", compression="gzip")
+left = fs.open("{home}/left", "wt")
 left.write("x")
 with fs.open("{home}/f", "w") as file:
     file.write("a")
     if os.fork() == 0:
         sys.exit()
-    assert os.wait()[1] == 0 and not fs.exists("{home}/f")
+    assert os.wait()[1] == 0 and not fs.ls("{home}")
     file.write("b")
 """
     subprocess.run([sys.executable, "-c", program], timeout=120, check=True)
-    assert fs.cat(f"{home}/*") == {f"{home}/f": b"ab"}
+    assert fs.cat(f"{home}/*") == {f"{home}/f": b"ab", f"{home}/left": b"x"}

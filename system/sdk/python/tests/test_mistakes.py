@@ -1,14 +1,13 @@
 """Careless calls, outages, and other programs that use the under store."""
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from forebay import ForebayFileSystem
 from forebay._order import resolve
+from forebay._transport import Credentials
 
 
 def tree(fs, home):
@@ -57,12 +56,6 @@ def test_wrong_cluster(fs, home):
         ForebayFileSystem(master="elsewhere:1")
 
 
-def test_exit_with_an_open_file(fs, home):
-    program = f"import fsspec; f = fsspec.filesystem('forebay').open('{home}/f', 'w'); f.write('x')"
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=60, check=True)
-    assert "never closed" in done.stderr and not fs.exists(f"{home}/f")
-
-
 def test_removal_of_unseen_entries(fs, home):
     under = Path(os.environ["TEST_UNDER"] + home, "d")
     fs.pipe(f"{home}/d/seen", b"")
@@ -88,3 +81,14 @@ def test_another_program(fs, home):
             f.write(b"+")
         assert (under / name).read_bytes() == b"theirs+"
     assert f"{home}/listed" in fs.ls(home, detail=False, refresh=True)
+
+
+def test_token_file_from_windows(tmp_path):
+    file = tmp_path / "token"
+    credentials = Credentials(None, None, str(file), None)
+    file.write_text("secret\r\n", encoding="utf-8-sig")
+    assert credentials.read()[1] == "secret"
+
+    file.write_text("secret", encoding="utf-16")
+    with pytest.raises(OSError, match="UTF-8"):
+        credentials.read()

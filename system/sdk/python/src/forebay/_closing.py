@@ -17,6 +17,8 @@ from fsspec.core import OpenFile, OpenFiles
 from fsspec.implementations.cached import LocalTempFile
 from fsspec.transaction import Transaction
 
+from forebay import _unclosed
+
 
 def is_failure(error: BaseException | None) -> bool:
     """Reports whether the exception that ends a ``with`` block means that its work is incomplete."""
@@ -78,6 +80,15 @@ class CompressedFile(io.BufferedIOBase):
         self._compressor, self._file = compressor, file
         self._dealloc_warn = file._dealloc_warn
         self._end_block = file._end_block
+        _unclosed.keep(self, compressor)
+
+    def __del__(self) -> None:
+        _unclosed.after_wrappers(self._end_unclosed)
+
+    def _end_unclosed(self) -> None:
+        if not self.closed:
+            self._dealloc_warn(self)
+            self.close()
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         self._end_block(error)
@@ -107,9 +118,16 @@ class CompressedFile(io.BufferedIOBase):
         if self.closed:
             return
         super().close()
-        if not self._file.closed:
+        _unclosed.release(self)
+        if self._file.closed:
+            return
+
+        try:
             self._compressor.close()
-            self._file.close()
+        except BaseException:
+            self._file._abandon()  # Its finalizer would publish half an archive.
+            raise
+        self._file.close()
 
 
 class _ClosingCodec:

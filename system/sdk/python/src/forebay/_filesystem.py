@@ -1,16 +1,16 @@
 """The fsspec file system."""
 
 import asyncio
-import atexit
 import difflib
 import grp
 import inspect
+import io
 import os
 import posixpath
 import pwd
 import secrets
+import threading
 import warnings
-import weakref
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext, suppress
 from datetime import datetime, timezone
@@ -24,7 +24,7 @@ from fsspec.core import get_compression, get_fs_token_paths
 from fsspec.spec import AbstractBufferedFile, make_instance
 from fsspec.utils import stringify_path
 
-from forebay import _names
+from forebay import _names, _unclosed
 from forebay._closing import (
     CompressedFile,
     TextFile,
@@ -643,6 +643,7 @@ class ForebayFileSystem(AsyncFileSystem):
     ) -> Any:  # fmt: skip
         if "b" not in mode and "r" not in mode:
             text = {name: kwargs.pop(name) for name in ("encoding", "errors", "newline") if name in kwargs}
+            io.TextIOWrapper(io.BytesIO(), **text)  # A later refusal of these would publish an empty file.
             return TextFile(self.open(path, mode.replace("t", "") + "b", block_size, cache_options, compression, **kwargs), **text)
 
         codec = get_compression(self._strip_protocol(path), compression)
@@ -686,37 +687,8 @@ class ForebayFileSystem(AsyncFileSystem):
         sync(self.loop, self._cancel_prefetch, plan)
 
 
-_writers: "weakref.WeakValueDictionary[int, ForebayFile]" = weakref.WeakValueDictionary()
-
-
-@atexit.register
-def _discard_writers() -> None:
-    """Discards unclosed writes while the event loop's thread still runs. They may be incomplete."""
-    for file in list(_writers.values()):
-        if file._handle.pending:
-            file.discard()
-            _warn_unclosed(file.path)
-
-
-def _warn_unclosed(path: str) -> None:
-    warnings.warn(
-        f"discarding the write of {path}, which was never closed. Closing a compressor around it is not enough, nor is a close "
-        "in __del__: use `with fs.open(...)`, or `with fsspec.open(...)`",
-        stacklevel=1,
-    )
-
-
 def _warn_failed(path: str) -> None:
     warnings.warn(f"discarding the write of {path}, because its with block raised an exception", stacklevel=1)
-
-
-def _finalize(file: ForebayFile | ForebayAsyncFile) -> None:
-    """Ends a file that is garbage-collected, without blocking."""
-    file.closed = True
-    file._reads.close()
-    if isinstance(file._handle, Writer) and file._handle.pending:
-        file._handle.abort_soon()
-        _warn_unclosed(file.path)
 
 
 class _Reads:
@@ -762,6 +734,8 @@ class ForebayFile(AbstractBufferedFile):
 
     def __init__(self, fs: ForebayFileSystem, path: str, mode: str, handle: Any, **kwargs: Any) -> None:
         self._handle = handle
+        self._opener: threading.Thread | None = None  # of a write
+        self._exiting = False
         self._wrapper_collected = False
         self._abandoned = False  # by a with block, whose wrappers may still flush
         self._reads = _Reads(fs, handle)
@@ -773,7 +747,9 @@ class ForebayFile(AbstractBufferedFile):
             self.loc = handle.length
         if mode != "rb":
             self._finalizers = running_finalizers()
-            _writers[id(self)] = self
+            self._opener = threading.current_thread()
+            _unclosed.keep(self, self.buffer, handle)
+            _unclosed.track(self)
             close_with_compressor(self)
 
     def _fetch_range(self, start: int, end: int) -> bytes:
@@ -788,13 +764,21 @@ class ForebayFile(AbstractBufferedFile):
         inherited = self.writable() and self._handle.inherited
         if inherited and not (self._abandoned or self._in_finalizer() or open_file_error(self)):  # A cleanup may flush.
             raise ValueError(f"{self.path} was opened before fork(), so only the parent process can write it")
+        if self._exiting and self.closed:
+            _unclosed.report_loss(self.path, "it got more data after the program's exit had ended it")
         return cast(int, super().write(data))
+
+    def flush(self, force: bool = False) -> None:
+        if force or self.closed or not self.writable() or not self._in_finalizer():  # A finalizer would hide an error.
+            super().flush(force)
+            if self._opener:
+                _unclosed.keep(self, self.buffer, self._handle)  # A flush replaces the buffer.
 
     def close(self) -> None:
         """Closes the file, which publishes a write.
 
         The end of a failed `with fsspec.open(...)` discards the write instead. A wrapper that is
-        garbage-collected leaves the file open, for its owner to close if it has one.
+        garbage-collected leaves the file open, for its owner or its own finalizer to close.
         """
         self._reads.close()
         if not self.writable():
@@ -832,7 +816,33 @@ class ForebayFile(AbstractBufferedFile):
         """The wrappers of the module io call this before close when they are garbage-collected."""
         self._wrapper_collected = True
 
-    __del__ = _finalize
+    def __del__(self) -> None:
+        self._reads.close()
+        if self._opener:
+            _unclosed.after_wrappers(self._end_unclosed)
+        elif isinstance(self._handle, Writer):
+            self._handle.abort_soon()
+
+    def _prepare_for_exit(self) -> None:
+        """Discards a file that may be in use, and has a later write reported."""
+        if not self.closed and self._opener and self._opener.is_alive() and self._opener.daemon:
+            self._abandon()
+            _unclosed.report_loss(self.path, "the daemon thread that opened it is still running")
+        self._exiting = True
+
+    def _end_unclosed(self) -> None:
+        if not self.autocommit:  # Its transaction has not ended.
+            self._abandon()
+        elif self._handle.pending and not self.closed:
+            self.closed = True
+            _unclosed.publish(self)
+        _unclosed.release(self)
+
+    def _abandon(self) -> None:
+        """Is like discard, but does not block."""
+        self.closed = True
+        if self._handle.pending:
+            self._handle.abort_soon()
 
     def _upload_chunk(self, final: bool = False) -> bool:
         if self._handle.inherited:
@@ -875,6 +885,8 @@ class ForebayAsyncFile(AbstractAsyncStreamedFile):
         self._reads = _Reads(fs, handle)
         kwargs["size"] = handle.ref.length if mode == "rb" else None
         super().__init__(fs, path, mode, **kwargs)
+        if mode != "rb":
+            _unclosed.track(self)
 
     async def _fetch_range(self, start: int, end: int) -> bytes:
         return await self._reads.read(start, end)
@@ -887,7 +899,16 @@ class ForebayAsyncFile(AbstractAsyncStreamedFile):
         finally:
             self.closed = True
 
-    __del__ = _finalize
+    def __del__(self) -> None:
+        """Discards an unclosed write, because its loop need not run for long enough to publish it."""
+        self._reads.close()
+        if isinstance(self._handle, Writer) and self._handle.pending and not self.closed:
+            self._abandon()
+            _unclosed.report_loss(self.path, "a file from open_async needs `await file.close()`")
+        self.closed = True
+
+    _abandon = ForebayFile._abandon
+    _prepare_for_exit = _end_unclosed = __del__
 
     async def _initiate_upload(self) -> None:
         pass

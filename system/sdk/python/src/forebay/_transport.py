@@ -1,6 +1,7 @@
 """Connections to the servers, and the credentials for them."""
 
 import asyncio
+import codecs
 import re
 import ssl
 from collections.abc import AsyncIterator
@@ -19,6 +20,7 @@ from forebay._errors import DetailsCodec, ForebayError, from_call, make_error
 from forebay._proto import Message
 
 _CONNECT_SECONDS = 10
+_MAX_TOKEN_BYTES = 1 << 20
 
 # Pings detect a server that has stopped responding within 15 seconds, as in the Go client.
 _CONFIG = Configuration(
@@ -43,7 +45,7 @@ class Credentials:
     def read(self) -> tuple[bytes, str]:
         """Returns the content of the certificate files, and the token."""
         files = [Path(self.certs, name) for name in ("tls.crt", "ca.crt")] if self.certs else []
-        token = Path(self.token_file).read_text() if self.token_file else self.token or ""
+        token = _read_token(self.token_file) if self.token_file else self.token or ""
         return b"".join(file.read_bytes() for file in files if file.exists()), token.strip()
 
     def tls(self, role: str) -> ssl.SSLContext | None:
@@ -71,6 +73,14 @@ class Credentials:
 
         context.sslobject_class = Verified
         return context
+
+
+def _read_token(path: str) -> str:
+    with open(path, "rb") as file:
+        token = file.read(_MAX_TOKEN_BYTES).removeprefix(codecs.BOM_UTF8).strip()
+        if file.read(1) or not re.fullmatch(rb"[!-~]*", token):
+            raise make_error("INVALID_ARGUMENT", "want a small file in UTF-8, with one line that is a token", path)
+    return token.decode()
 
 
 def _cluster_of(certificate: Path) -> str:
