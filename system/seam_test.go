@@ -37,10 +37,11 @@ var forbidden = map[string][]string{
 
 // exempt lists the packages and files that may bypass package host, with the reason.
 var exempt = map[string]string{
-	"system/host":         "it implements the interface",
-	"system/host/trust":   "it checks the real disk before the interface is used",
-	"system/host/disk":    "it implements the interface",
-	"system/host/sockets": "it implements the interface",
+	"system/host":          "it implements the interface",
+	"system/host/trust":    "it checks the real disk before the interface is used",
+	"system/host/textfile": "it reads the files that users name",
+	"system/host/disk":     "it implements the interface",
+	"system/host/sockets":  "it implements the interface",
 	"system/journal/raftjournal": "hashicorp/raft uses its own clock, goroutines and network; the simulator " +
 		"replaces it",
 	"system/ufs/local":               "it wraps the local file system",

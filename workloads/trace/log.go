@@ -99,6 +99,7 @@ func Load(ctx context.Context, paths []string, o Options) (*Log, error) {
 func (l *Log) read(ctx context.Context, o Options) error {
 	r := &reader{
 		Options: o, raw: bufio.NewReaderSize(nil, maxLineBytes), inflated: bufio.NewReaderSize(nil, maxLineBytes),
+		text: bufio.NewReaderSize(nil, maxLineBytes),
 	}
 	objects := map[string]int32{}
 	repeats := false

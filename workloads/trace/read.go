@@ -25,6 +25,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
+
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // The names of the formats.
@@ -107,6 +109,7 @@ const (
 	maxObjectBytes = 1 << 46 // more than any object store allows
 	maxTime        = 9e9 * time.Second
 	maxComments    = 16
+	maxEarlyLines  = 1000
 )
 
 // record is a decoded line. Its Event has no Object yet.
@@ -115,10 +118,10 @@ type record struct {
 	key string
 }
 
-// lineDecoder decodes one line. It returns errHeader for a header.
+// lineDecoder decodes one line. It returns errNoRecord for a header or an empty row.
 type lineDecoder func(line string) (record, error)
 
-var errHeader = errors.New("the line is a header")
+var errNoRecord = errors.New("the line is a header or an empty row")
 
 // reader decodes files one after another.
 type reader struct {
@@ -126,7 +129,8 @@ type reader struct {
 	emit func(record) error
 
 	raw, inflated *bufio.Reader
-	format        string // of the files so far
+	text          *bufio.Reader // without a byte order mark
+	format        string        // of the files so far
 	comments      []string
 	line          int64 // or the number of the record in a binary file
 }
@@ -192,6 +196,11 @@ func (r *reader) decompress(in io.Reader) error {
 }
 
 func (r *reader) decode(in *bufio.Reader) error {
+	if r.Format != formatOracle {
+		r.text.Reset(textfile.NewReader(in))
+		in = r.text
+	}
+
 	// The upper bytes of a binary record's last field are all 0x00 or 0xff. Text has neither.
 	start, err := in.Peek(oracleRecordBytes)
 	if err != nil && !errors.Is(err, io.EOF) {
@@ -207,6 +216,7 @@ func (r *reader) decode(in *bufio.Reader) error {
 
 func (r *reader) decodeText(in *bufio.Reader) error {
 	var decode lineDecoder
+	var early []numberedLine // those that begin with "#" and precede the first other line
 	for ; ; r.line++ {
 		line, err := r.nextLine(in)
 		if errors.Is(err, io.EOF) {
@@ -215,28 +225,80 @@ func (r *reader) decodeText(in *bufio.Reader) error {
 			return err
 		}
 
-		if line[0] == '#' {
-			if r.format == "" && len(r.comments) < maxComments {
-				r.comments = append(r.comments, strings.TrimSpace(line[1:]))
+		if decode == nil && line[0] == '#' {
+			if len(early) == maxEarlyLines {
+				return fmt.Errorf("the first %d lines begin with #: put a header before them", maxEarlyLines)
 			}
+			early = append(early, numberedLine{r.line, line})
 			continue
 		}
 
 		if decode == nil {
-			decode, err = r.decoderFor(line)
+			decode, err = r.begin(line, early)
 			if err != nil {
 				return err
 			}
 		}
 
-		next, err := decode(line)
-		if err == nil {
-			err = r.emit(next)
-		}
-		if err != nil && !errors.Is(err, errHeader) {
+		if err := r.decodeLine(decode, line); err != nil {
 			return err
 		}
 	}
+}
+
+type numberedLine struct {
+	number int64
+	text   string
+}
+
+// begin returns the decoder for a file, after handling the early lines that precede first. They are
+// comments if first is a header, and may otherwise be rows.
+func (r *reader) begin(first string, early []numberedLine) (lineDecoder, error) {
+	if r.format == "" {
+		for _, line := range early[:min(len(early), maxComments)] {
+			r.comments = append(r.comments, strings.TrimSpace(line.text[1:]))
+		}
+	}
+
+	decode, err := r.decoderFor(first)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := decode(first); errors.Is(err, errNoRecord) {
+		return decode, nil
+	}
+
+	firstNumber := r.line
+	for _, line := range early {
+		r.line = line.number
+		if err := r.decodeLine(decode, line.text); err != nil {
+			return nil, err
+		}
+	}
+	r.line = firstNumber
+	return decode, nil
+}
+
+// decodeLine emits the record of a line. In a table or a list of keys, a key can begin with "#". So
+// such a line is a comment only if it reads like one and is no valid row.
+func (r *reader) decodeLine(decode lineDecoder, line string) error {
+	likeComment := line[0] == '#' && (strings.HasPrefix(line, "# ") || strings.Trim(line, "#") == "")
+	isOneField := !strings.ContainsAny(line, "\t,;|")
+	hasFreeKeys := r.format == formatCSV || r.format == formatKeys
+	if (line[0] == '#' && !hasFreeKeys) || (likeComment && (isOneField || r.format == formatKeys)) {
+		return nil
+	}
+
+	next, err := decode(line)
+	switch {
+	case err == nil:
+		return r.emit(next)
+	case errors.Is(err, errNoRecord), likeComment:
+		return nil
+	case line[0] == '#':
+		return fmt.Errorf(`%w; a comment begins with "# "`, err)
+	}
+	return err
 }
 
 // nextLine returns the next line that is not blank.
@@ -250,7 +312,7 @@ func (r *reader) nextLine(in *bufio.Reader) (string, error) {
 			return "", err
 		}
 
-		line := strings.TrimPrefix(string(data), "\ufeff") // Spreadsheets write a byte order mark.
+		line := strings.TrimPrefix(string(data), "\ufeff") // Files that were joined keep their marks.
 		if strings.TrimSpace(line) != "" {
 			return strings.TrimRight(line, "\r\n"), nil
 		}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,8 +33,21 @@ var (
 		"time_s": timeField, "time_ms": timeField, "time_us": timeField, "time_ns": timeField,
 		"op": opField, "operation": opField, "method": opField,
 		"size": sizeField, "bytes": sizeField, "obj_size": sizeField, "object_size": sizeField,
-		"offset": offsetField, "length": lengthField,
+		"size_bytes": sizeField, "size_in_bytes": sizeField, "file_size": sizeField, "filesize": sizeField,
+		"offset": offsetField, "offset_bytes": offsetField, "length": lengthField, "length_bytes": lengthField,
 	}
+	// likeFields match the names of columns that probably hold a field, in a unit that is not known.
+	likeFields = []struct {
+		field
+		flag string
+		name *regexp.Regexp
+	}{
+		{sizeField, "size", regexp.MustCompile(`size|bytes`)},
+		{timeField, "time_s", regexp.MustCompile(`^(time|date|ts$)|timestamp`)},
+		{offsetField, "offset", regexp.MustCompile(`offset`)},
+		{lengthField, "length", regexp.MustCompile(`^len(gth|$)`)},
+	}
+	nameGaps  = regexp.MustCompile(`[ ()\[\]_-]+`)
 	timeUnits = map[string]time.Duration{
 		"time_ms": time.Millisecond, "time_us": time.Microsecond, "time_ns": time.Nanosecond,
 	}
@@ -63,16 +77,19 @@ func separatorOf(line string) rune {
 	return ','
 }
 
+// quotedField matches a field in quotes. Other quotes in a table with tabs are part of the values.
+var quotedField = regexp.MustCompile(`(^|\t)"([^"]|"")*"(\t|$)`)
+
 func split(line string, separator rune) (values []string, err error) {
 	switch {
 	case separator == ' ':
 		values = strings.Fields(line)
-	case separator == '\t' || !strings.Contains(line, `"`):
+	case separator == '\t' && !quotedField.MatchString(line), !strings.Contains(line, `"`):
 		values = strings.Split(line, string(separator))
 	default:
 		rows := csv.NewReader(strings.NewReader(line))
 		rows.Comma = separator
-		rows.TrimLeadingSpace = true
+		rows.TrimLeadingSpace = separator != '\t'
 		values, err = rows.Read()
 		if err != nil {
 			return nil, fmt.Errorf("%.80q has a misplaced quote", line)
@@ -87,9 +104,17 @@ func split(line string, separator rune) (values []string, err error) {
 
 // namesKey reports whether line is a header that names a column of keys.
 func namesKey(line string) bool {
-	_, err := newTable(line, "")
-	return err == nil && separatorOf(line) != ' ' // Prose can have such a word too.
+	separator := separatorOf(line)
+	names, _ := split(strings.ToLower(line), separator)
+	isKey := func(name string) bool {
+		f, ok := fieldNames[plainName(name)]
+		return ok && f == keyField
+	}
+	return slices.ContainsFunc(names, isKey) && separator != ' ' // Prose can have such a word too.
 }
+
+// plainName spells the name of a column such as "size (bytes)" with underscores.
+func plainName(name string) string { return strings.Trim(nameGaps.ReplaceAllString(name, "_"), "_") }
 
 // newTable returns a decoder for a table that starts with the line first. If columns is not empty,
 // only the fields in it are read.
@@ -102,11 +127,11 @@ func newTable(first, columns string) (lineDecoder, error) {
 
 	t.width = len(names)
 	if columns == "" {
-		t.header = first
-		for i, name := range slices.Backward(names) {
-			t.assign(name, i+1)
-		}
-	} else if err := t.mapColumns(first, names, columns); err != nil {
+		err = t.readHeader(first, names)
+	} else {
+		err = t.mapColumns(first, names, columns)
+	}
+	if err != nil {
 		return nil, err
 	}
 
@@ -114,6 +139,26 @@ func newTable(first, columns string) (lineDecoder, error) {
 		return nil, errors.New("no column is the key: name one, as in --columns key=2")
 	}
 	return t.decode, nil
+}
+
+// readHeader assigns the columns by their names. It refuses to ignore a column that seems to hold a
+// missing field, because the results would be wrong.
+func (t *table) readHeader(first string, names []string) error {
+	t.header = first
+	var unknown []string
+	for i, name := range slices.Backward(names) {
+		if !t.assign(plainName(name), i+1) {
+			unknown = append(unknown, name)
+		}
+	}
+
+	for _, like := range likeFields {
+		if i := slices.IndexFunc(unknown, like.name.MatchString); i >= 0 && t.columns[like.field] == 0 {
+			return fmt.Errorf("the column %.40q is unknown: if it is the %s, rename it, or else list the columns "+
+				"to read, as in --columns key=%d", unknown[i], like.flag, max(t.columns[keyField], 1))
+		}
+	}
+	return nil
 }
 
 func (t *table) mapColumns(first string, names []string, columns string) error {
@@ -150,8 +195,8 @@ func (t *table) assign(name string, column int) bool {
 }
 
 func (t *table) decode(line string) (record, error) {
-	if line == t.header {
-		return record{}, errHeader
+	if line == t.header || strings.Trim(line, ` "`+string(t.separator)) == "" {
+		return record{}, errNoRecord
 	}
 
 	row, err := split(line, t.separator)
