@@ -94,6 +94,10 @@ public final class FileOutput extends OutputStream {
     return sent + filled;
   }
 
+  String path() {
+    return status.getPath();
+  }
+
   private interface Step {
     void run() throws IOException;
   }

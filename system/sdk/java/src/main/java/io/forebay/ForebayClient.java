@@ -21,6 +21,7 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.List;
 import java.util.Optional;
 import java.util.Set;
@@ -44,6 +45,7 @@ public final class ForebayClient implements Closeable {
   final Options options;
   final Relays relays;
   final Set<FileOutput> writes = ConcurrentHashMap.newKeySet(); // those that have not ended
+  private final Thread exitReport = new Thread(this::reportUnclosed, "forebay-exit");
 
   /** Creates a client without contacting the cluster. The options must not change afterwards. */
   public ForebayClient(Options options) throws IOException {
@@ -51,6 +53,13 @@ public final class ForebayClient implements Closeable {
     masters = new Masters(options);
     namespace = new Namespace(masters);
     relays = new Relays(options);
+    try {
+      if (!options.closedAtExit) {
+        Runtime.getRuntime().addShutdownHook(exitReport);
+      }
+    } catch (IllegalStateException e) {
+      // A shutdown hook is creating the client.
+    }
   }
 
   /** Executes GetStatus, and has the master follow all symbolic links. */
@@ -222,10 +231,34 @@ public final class ForebayClient implements Closeable {
     return new TrashRoots(this, masters.user());
   }
 
-  /** Closes the connections. Files that are still being written are discarded. */
+  /**
+   * Closes the connections. Files that are still being written are discarded, because the buffers
+   * around them may hold the end of their data.
+   *
+   * @throws IOException if there were such files
+   */
   @Override
-  public void close() {
-    writes.forEach(write -> write.fail(new IOException("the client was closed before the file")));
+  public void close() throws IOException {
+    List<FileOutput> unclosed = List.copyOf(writes);
+    unclosed.forEach(write -> write.fail(new IOException("the client was closed before the file")));
     masters.close();
+    try {
+      Runtime.getRuntime().removeShutdownHook(exitReport);
+    } catch (IllegalStateException e) {
+      // The JVM is exiting.
+    }
+    if (!unclosed.isEmpty()) {
+      throw new IOException(describeUnclosed(unclosed));
+    }
+  }
+
+  private void reportUnclosed() {
+    if (!writes.isEmpty()) {
+      System.err.println("forebay: " + describeUnclosed(writes));
+    }
+  }
+
+  private static String describeUnclosed(Collection<FileOutput> files) {
+    return "these files were not closed, so they are not written: " + files.stream().map(FileOutput::path).toList();
   }
 }

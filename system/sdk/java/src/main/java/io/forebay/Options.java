@@ -30,6 +30,7 @@ public final class Options {
   WriteType writeType = WriteType.CACHE_THROUGH;
   int replicas = 1;
   long blockSizeBytes;
+  boolean closedAtExit;
 
   private static String environment(String name, String fallback) {
     String value = System.getenv(name);
@@ -47,6 +48,12 @@ public final class Options {
       throw new IllegalArgumentException("give the address of at least one master");
     }
     masters = List.copyOf(addresses);
+    return this;
+  }
+
+  /** Declares that a shutdown hook closes the client, which then needs none of its own to report unclosed files. */
+  public Options closedAtExit() {
+    closedAtExit = true;
     return this;
   }
 

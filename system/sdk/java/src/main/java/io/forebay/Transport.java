@@ -19,6 +19,8 @@ import io.grpc.stub.MetadataUtils;
 import java.io.ByteArrayInputStream;
 import java.io.Closeable;
 import java.io.IOException;
+import java.io.InputStream;
+import java.nio.charset.StandardCharsets;
 import java.lang.ref.Cleaner;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -35,6 +37,7 @@ import java.util.concurrent.TimeoutException;
 
 /** Keeps one connection to each server. It is safe for concurrent use. */
 final class Transport implements Closeable {
+  private static final int MAX_TOKEN_BYTES = 1 << 20;
   static {
     // The jar has no native libraries, and Java prints a warning if Netty looks for them. Shading
     // renames these properties, so they do not affect a program's own Netty.
@@ -74,9 +77,19 @@ final class Transport implements Closeable {
       Path file = Path.of(options.certs, names[i]);
       all[i] = i == 0 || Files.exists(file) ? Files.readAllBytes(file) : all[i];
     }
-    String token = options.tokenFile.isEmpty() ? options.token : Files.readString(Path.of(options.tokenFile));
+    String token = options.tokenFile.isEmpty() ? options.token : readToken(Path.of(options.tokenFile));
     all[3] = ByteString.copyFromUtf8(token.strip()).toByteArray();
     return all;
+  }
+
+  private static String readToken(Path file) throws IOException {
+    try (InputStream in = Files.newInputStream(file)) {
+      String token = new String(in.readNBytes(MAX_TOKEN_BYTES), StandardCharsets.UTF_8).replace("\uFEFF", "").strip();
+      if (in.read() >= 0 || !token.matches("[!-~]*")) {
+        throw new IOException(file + ": want a small file in UTF-8, with one line that is a token");
+      }
+      return token;
+    }
   }
 
   DataGrpc.DataBlockingV2Stub worker(String address) throws IOException {

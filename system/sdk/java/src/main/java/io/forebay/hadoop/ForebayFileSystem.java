@@ -41,6 +41,7 @@ import org.apache.hadoop.fs.RemoteIterator;
 import org.apache.hadoop.fs.permission.FsPermission;
 import org.apache.hadoop.security.UserGroupInformation;
 import org.apache.hadoop.util.Progressable;
+import org.apache.hadoop.util.ShutdownHookManager;
 import org.slf4j.Logger;
 import org.slf4j.LoggerFactory;
 
@@ -83,7 +84,7 @@ public final class ForebayFileSystem extends FileSystem {
   }
 
   private static Options options(String authority, Configuration conf) throws IOException {
-    Options options = new Options();
+    Options options = new Options().closedAtExit(); // by the cache of FileSystem
     if (conf.get(PREFIX + "masters") != null) {
       options.masters(List.of(conf.getTrimmedStrings(PREFIX + "masters")));
     }
@@ -263,7 +264,7 @@ public final class ForebayFileSystem extends FileSystem {
   }
 
   private FSDataOutputStream stream(Path path, FileOutput file) throws IOException {
-    boolean downgrade = getConf().getBoolean(ForebayOutputStream.DOWNGRADE, true);
+    boolean downgrade = getConf().getBoolean(ForebayOutputStream.DOWNGRADE, false);
     return new FSDataOutputStream(new ForebayOutputStream(path, file, downgrade, warnedOfSync), statistics, file.length());
   }
 
@@ -411,8 +412,20 @@ public final class ForebayFileSystem extends FileSystem {
     } finally {
       if (client != null) {
         vectoredReads.shutdown();
-        client.close();
+        closeClient();
       }
+    }
+  }
+
+  private void closeClient() throws IOException {
+    try {
+      client.close();
+    } catch (IOException e) {
+      if (ShutdownHookManager.get().isShutdownInProgress()) { // Hadoop would hide the error, and exit with 0.
+        System.err.println("forebay: " + e.getMessage());
+        Runtime.getRuntime().halt(1);
+      }
+      throw e;
     }
   }
 }

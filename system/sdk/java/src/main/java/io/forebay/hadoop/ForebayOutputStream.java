@@ -43,11 +43,11 @@ final class ForebayOutputStream extends OutputStream implements Syncable {
     Errors.run(path, () -> out.write(data, offset, length));
   }
 
-  /** Only warns. It never fails, because many libraries call it without relying on it. */
+  /** Only warns. It cannot fail, because Parquet calls it before every close. */
   @Override
   public void hflush() {
     if (!warned.getAndSet(true)) {
-      LOG.warn("{}: {}. Set {} to false to make hsync fail. This is logged only once.", path, UNSUPPORTED, DOWNGRADE);
+      LOG.warn("{}: {}. This is logged only once.", path, UNSUPPORTED);
     }
   }
 

@@ -169,7 +169,7 @@ public class ClusterTest {
   public void discardsUnclosedFiles() throws IOException {
     FileSystem fs = fileSystem();
     FSDataOutputStream out = fs.create(new Path(home, "file"));
-    fs.close();
+    assertTrue(assertThrows(IOException.class, fs::close).getMessage().contains(home.toUri().getPath() + "/file"));
     assertThrows(IOException.class, out::close);
     assertEquals(0, fileSystem().listStatus(home).length);
   }
@@ -275,7 +275,7 @@ public class ClusterTest {
   @Test
   public void warnsOfSyncsOrRefusesThem() throws IOException {
     LogCapturer log = LogCapturer.captureLogs(LoggerFactory.getLogger(ForebayOutputStream.class));
-    try (FSDataOutputStream out = fileSystem().create(new Path(home, "lenient"))) {
+    try (FSDataOutputStream out = fileSystem("downgrade.syncable.exceptions", "true").create(new Path(home, "lenient"))) {
       out.hsync();
       out.hflush();
       assertFalse(out.hasCapability("hsync"));
@@ -283,7 +283,7 @@ public class ClusterTest {
     log.stopCapturing();
     assertEquals(1, log.getOutput().lines().filter(line -> line.contains("nor durable")).count());
 
-    try (FSDataOutputStream out = fileSystem("downgrade.syncable.exceptions", "false").create(new Path(home, "strict"))) {
+    try (FSDataOutputStream out = fileSystem().create(new Path(home, "strict"))) {
       out.hflush();
       assertThrows(UnsupportedOperationException.class, out::hsync);
     }
