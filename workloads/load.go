@@ -9,12 +9,12 @@ import (
 	"io/fs"
 	"maps"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/workloads/keys"
 )
 
@@ -60,7 +60,7 @@ func Names() (names []string) {
 // otherwise the name of a built-in workload.
 func Source(name string) ([]byte, error) {
 	if strings.ContainsAny(name, "./") {
-		text, err := os.ReadFile(name)
+		text, err := textfile.Read(name)
 		if err != nil {
 			return nil, fmt.Errorf("read the workload: %w", err)
 		}

@@ -14,7 +14,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -22,6 +21,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/forebay/forebay/sim/scenario/spec"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/workloads/keys"
 )
 
@@ -74,7 +74,7 @@ const (
 // Load reads an experiment file and validates all of its scenarios. overrides apply after the key
 // "set" of the file. Relative paths in the file start at the working directory.
 func Load(path string, overrides ...spec.Setting) (*Study, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the experiment: %w", err)
 	}

@@ -6,11 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math"
-	"os"
 	"slices"
+
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // maxFileBytes limits the size of a model file, so that a wrong path, such as a core dump, cannot
@@ -32,15 +32,9 @@ func Default() *Model {
 
 // Load reads a model file. It rejects unknown keys, other format versions and out-of-range values.
 func Load(path string) (*Model, error) {
-	f, err := os.Open(path)
+	text, err := textfile.ReadUpTo(path, maxFileBytes)
 	if err != nil {
 		return nil, fmt.Errorf("read model: %w; create one with forebay-lab calibrate --out FILE", err)
-	}
-	defer f.Close()
-
-	text, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
-	if err != nil {
-		return nil, fmt.Errorf("read model %s: %w", path, err)
 	}
 
 	m, err := Parse(text)

@@ -21,6 +21,8 @@ import (
 	"sync"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // Format is the version of both encodings. Increment it when they change.
@@ -94,7 +96,7 @@ func Load(path string) (Run, error) {
 		return Run{}, fmt.Errorf("read saved run: %w", err)
 	}
 	defer func() { _ = f.Close() }()
-	r, err := read(f)
+	r, err := read(textfile.NewReader(f))
 	if err != nil {
 		return Run{}, fmt.Errorf("read saved run %s: %w", path, err)
 	}

@@ -4,11 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"sort"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // DefaultFile is read if it exists and no other file is named.
@@ -161,7 +161,7 @@ func (l *loader) file(named, fromEnvironment string) error {
 		path = DefaultFile
 	}
 
-	text, err := os.ReadFile(path)
+	text, err := textfile.Read(path)
 	switch {
 	case optional && errors.Is(err, fs.ErrNotExist):
 		return nil

@@ -6,7 +6,6 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/statedir"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/master"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/oidc"
@@ -135,7 +135,7 @@ func (s *serverSecurity) openMaster(c config.Security) (err error) {
 		return nil
 	}
 
-	key, err := os.ReadFile(c.Secrets)
+	key, err := textfile.Read(c.Secrets)
 	if err != nil {
 		return dfs.Errorf(dfs.InvalidArgument, "read the secrets key", "", "%v: copy it from another master, or for "+
 			"a new cluster make it with 'openssl rand -base64 32'", err)

@@ -10,7 +10,6 @@ import (
 	"io"
 	"io/fs"
 	"maps"
-	"os"
 	"path"
 	"slices"
 	"strings"
@@ -24,6 +23,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // Scenario is the content of a scenario file. Sizes have units, as in Forebay's configuration. A
@@ -164,7 +164,7 @@ const (
 // Load reads a scenario from a file. If there is no such file and name contains no dot or slash, it
 // loads the built-in scenario of that name.
 func Load(name string) (*Scenario, error) {
-	text, err := os.ReadFile(name)
+	text, err := textfile.Read(name)
 	noFile := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.EISDIR)
 	if noFile && !strings.ContainsAny(name, "/.") {
 		text, err = scenarios.Files.ReadFile(name + ".yaml")

@@ -7,7 +7,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net/http"
-	"os"
 	"sync"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -43,7 +43,7 @@ func New(cfg config.OIDC) (*Verifier, error) {
 	transport := http.DefaultTransport.(*http.Transport).Clone()
 	if cfg.CA != "" {
 		roots := x509.NewCertPool()
-		if text, _ := os.ReadFile(cfg.CA); !roots.AppendCertsFromPEM(text) {
+		if text, _ := textfile.Read(cfg.CA); !roots.AppendCertsFromPEM(text) {
 			return nil, dfs.Errorf(dfs.InvalidArgument, "read security.oidc.ca", cfg.CA,
 				"want a readable file with PEM certificates")
 		}

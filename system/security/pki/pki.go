@@ -9,6 +9,7 @@
 package pki
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -30,6 +31,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/statedir"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/security"
 )
@@ -169,12 +171,21 @@ func Open(dir string) (*CA, error) {
 		return nil, fileError("read the CA", dir, err)
 	}
 
-	pair, err := tls.LoadX509KeyPair(filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile))
+	pair, err := readKeyPair(filepath.Join(dir, CAFile), filepath.Join(dir, CAKeyFile))
 	if err != nil {
 		return nil, dfs.Errorf(dfs.InvalidArgument, "read the CA", dir,
 			"%v: give the directory that 'forebay auth init' created", err)
 	}
 	return &CA{ClusterOf(pair.Leaf), dir, pair.Leaf, pair.PrivateKey}, nil
+}
+
+func readKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, certErr := textfile.Read(certFile)
+	key, keyErr := textfile.Read(keyFile)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }
 
 // Request describes a certificate.

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"errors"
 	"io/fs"
-	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // reloadInterval is how long Reloader.Get may return a value after its files have changed.
@@ -69,7 +69,7 @@ func (r *Reloader[T]) read() error {
 		var err error
 		// A file that was present and is now missing is probably being replaced.
 		optional := i > 0 && (r.contents == nil || r.contents[i] == nil)
-		contents[i], err = os.ReadFile(path)
+		contents[i], err = textfile.Read(path)
 		if err != nil && !(optional && errors.Is(err, fs.ErrNotExist)) {
 			return err
 		}

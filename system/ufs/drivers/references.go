@@ -1,6 +1,7 @@
 package drivers
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -85,6 +87,11 @@ func readReference(path string) (string, error) {
 
 	if err != nil {
 		return "", errors.Unwrap(err)
+	}
+
+	content, err = io.ReadAll(textfile.NewReader(bytes.NewReader(content))) // A keytab passes unchanged.
+	if err != nil {
+		return "", err
 	} else if text := string(content); utf8.ValidString(text) && !strings.Contains(text, "\x00") {
 		content = []byte(strings.TrimRight(text, "\r\n"))
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -90,7 +91,7 @@ func processToken() (string, error) {
 		return token, nil
 	}
 
-	content, err := os.ReadFile(TokenFile())
+	content, err := textfile.Read(TokenFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", ufs.InvalidOption("token", "%v: set HF_TOKEN, or add the option anonymous=true", err)
 	}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -60,7 +61,7 @@ func Open(ctx context.Context, store ufs.Store, manifest string) (*Report, error
 	}
 	defer func() { _ = in.Close() }()
 
-	text, err := io.ReadAll(in)
+	text, err := io.ReadAll(textfile.NewReader(in))
 	if err != nil {
 		return nil, dfs.Wrap(err, op, manifest)
 	}

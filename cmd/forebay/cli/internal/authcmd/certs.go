@@ -5,7 +5,6 @@ import (
 	"context"
 	"maps"
 	"math/big"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,6 +20,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/textfile"
 	"github.com/forebay/forebay/system/security"
 	"github.com/forebay/forebay/system/security/pki"
 )
@@ -249,7 +249,7 @@ func checkLockout(
 // revocationName converts an argument of 'auth revoke' to an entry of security.Revocations.
 func revocationName(arg string) (string, error) {
 	invalid := dfs.Errorf(dfs.InvalidArgument, "revoke", arg, "want a certificate file, serial/HEX or ROLE/NAME")
-	if text, err := os.ReadFile(arg); err == nil {
+	if text, err := textfile.Read(arg); err == nil {
 		certs, err := pki.ParseCertificates(text)
 		if err != nil || certs[0].IsCA {
 			return "", invalid

@@ -12,6 +12,7 @@ import (
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // A Copy is a private copy of the configuration file that this build can always load, even if the
@@ -42,7 +43,7 @@ func (c *Copy) Update() (unknown []string, err error) {
 
 	named := cmp.Or(c.original.Flags.Config, lookup(c.original.Environ, "FOREBAY_CONFIG"))
 	file := cmp.Or(named, config.DefaultFile)
-	text, err := os.ReadFile(file)
+	text, err := textfile.Read(file)
 	if named == "" && errors.Is(err, os.ErrNotExist) {
 		err = nil
 	}
