@@ -96,7 +96,9 @@ func testSyncAndLists(t *testing.T) {
 			code: exitNotFound, errs: "/none", has: "out/a b\n  done"},
 		{line: "fs load --from-file - --background", in: strings.Repeat("/abcdefg\n", fscmd.MaxListBytes/8),
 			code: exitUsage,
-			errs: "split it"},
+			errs: "too large"},
+		{line: "fs load --from-file - --json", in: "\ufeff" + dir + "/in/c\r\n/none\r\nrelative\r\n \r\n" + dir + "/out/a*",
+			code: exitNotFound, errs: "relative", has: `"done": 2`},
 		{line: "fs load --from-file LOCAL/none --background", code: exitNotFound, errs: "LOCAL/none"},
 		{line: "fs load --background", code: exitUsage, errs: "at least 1"},
 	})

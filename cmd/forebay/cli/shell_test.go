@@ -279,7 +279,7 @@ func testCacheAndMounts(t *testing.T) {
 	s.fails(exitNotFound, "fs", "stat", "/m/a.txt")
 	s.ok("fs", "put", "-w", "MUST_CACHE", filepath.Join(dir, "a.txt"), "/p")
 	s.ok("fs", "persist", "/p")
-	s.waits(" PERSISTED", "fs", "ls", "/p")
+	s.prints([]string{" PERSISTED"}, "fs", "ls", "/p")
 }
 
 // TestAdmin checks the admin commands on a healthy cluster.

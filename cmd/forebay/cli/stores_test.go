@@ -160,7 +160,9 @@ func testPersistConflict(t *testing.T) {
 	})
 
 	local(t, dir, map[string]string{"f": "theirs", "discarded": "theirs"})
-	s.ok("fs", "persist", "/m/f", "/m/discarded")
+	s.play("/m", dir, []step{
+		{line: "fs persist AT/f AT/discarded", code: exitUnderStore, errs: "another program created"},
+	})
 	poll(t, "doctor reports the conflict", func() bool {
 		return strings.Count(s.doctor(), "another program created") == 2
 	})
@@ -617,7 +619,7 @@ func testDelayedOverwriteSparesLaterWrite(t *testing.T) {
 		{line: "fs rm AT/removed"},
 	})
 
-	s.ok("fs", "persist", "/m/persisted", "/m/earlier")
+	s.fails(exitUnderStore, "fs", "persist", "/m/persisted", "/m/earlier")
 	poll(t, "doctor reports the conflict", func() bool {
 		return strings.Contains(s.doctor(), "another program created")
 	})

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"os"
 	"slices"
 	"strings"
 
@@ -17,7 +16,6 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/exitcode"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/jobcmd"
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
@@ -139,7 +137,7 @@ namespace up to date with the under store.
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		var listed []string
 		if *list != "" {
-			listed, err = readList(con, *list)
+			listed, err = readList(con, *list, MaxListBytes)
 			if err != nil {
 				return dfs.Wrap(err, "read --from-file", *list)
 			}
@@ -150,13 +148,7 @@ namespace up to date with the under store.
 		}
 
 		return dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, paths []string) error {
-			named, listed := paths[:len(args)], paths[len(args):]
-			for _, p := range listed {
-				if _, err := dfs.ParsePath(p); err != nil {
-					return dfs.Wrap(err, "read --from-file", *list)
-				}
-			}
-			return onFilesAndTrees(ctx, con, c, v, named, listed, nil)
+			return onFilesAndTrees(ctx, con, c, v, paths[:len(args)], paths[len(args):], nil)
 		})(cmd, slices.Concat(args, listed))
 	}
 	return cmd
@@ -164,30 +156,6 @@ namespace up to date with the under store.
 
 // MaxListBytes bounds the input of --from-file to about a million paths.
 const MaxListBytes = 64 << 20
-
-// readList returns the non-empty lines of a file. Spaces are part of the names.
-func readList(con *console.Console, name string) ([]string, error) {
-	in := con.In
-	if name != "-" {
-		f, err := os.Open(name)
-		if err != nil {
-			return nil, localfile.Error("open", name, err)
-		}
-		defer func() { _ = f.Close() }()
-		in = f
-	}
-
-	text, err := io.ReadAll(io.LimitReader(in, MaxListBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(text) > MaxListBytes {
-		return nil, dfs.Errorf(dfs.InvalidArgument, "read list", name,
-			"it is too long: split it, or name directories or patterns")
-	}
-
-	return strings.FieldsFunc(string(text), func(r rune) bool { return r == '\n' || r == '\r' }), nil
-}
 
 func replicationCommand(con *console.Console, dialer *connection.Dialer, h host.Host) *cobra.Command {
 	var set client.Attributes
@@ -236,8 +204,8 @@ func persistCommand(con *console.Console, dialer *connection.Dialer, h host.Host
 	cmd := &cobra.Command{
 		Use: "persist (PATH... | --status [PATH])", Short: "Write unpersisted files to the under store",
 		Long: `Write files that exist only in the workers' cache to the under store, so that they survive the
-loss of those workers. The command waits until the files of a tree are there. A file that PATH names
-itself is only queued.
+loss of those workers. The command waits until the files are there, and fails if one cannot be
+written or is lost.
 
 With --status, the command starts nothing. It lists the files below PATH (default /) that are still
 waiting to be written and that you are allowed to see. The exit code is then 0 if there are none,
@@ -259,11 +227,11 @@ waiting to be written and that you are allowed to see. The exit code is then 0 i
 
 	begin := dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, args []string) error {
 		return onFilesAndTrees(ctx, con, c, v, args, nil, func(path string) error {
-			n, err := c.Persist(ctx, path)
+			n, err := persistFile(ctx, h, c, path)
 			if err != nil {
 				return err
 			}
-			return PrintAffected(con, Affected{Path: path, Files: n}, "to be persisted")
+			return PrintAffected(con, Affected{Path: path, Files: n}, "persisted")
 		})
 	})
 

@@ -1,11 +1,8 @@
 package fscmd
 
 import (
-	"bufio"
 	"context"
 	"fmt"
-	"io"
-	"os"
 	"path"
 	"strconv"
 	"strings"
@@ -14,7 +11,6 @@ import (
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/localfile"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -61,7 +57,7 @@ reads of any client, and forget it at its end or after 15 minutes without progre
 			}
 		}
 
-		names, err := readOrder(con.In, order, dir)
+		names, err := readOrder(con, order, dir)
 		if err != nil {
 			return err
 		}
@@ -70,31 +66,24 @@ reads of any client, and forget it at its end or after 15 minutes without progre
 	return cmd
 }
 
+// maxOrderBytes bounds an order file to over ten million paths.
+const maxOrderBytes = 1 << 30
+
 // readOrder returns the absolute paths in an order file. It skips empty lines.
-func readOrder(stdin io.Reader, file string, dir dfs.Path) (names []string, err error) {
-	const op = "read the order from"
-	if file != "-" {
-		f, err := os.Open(file)
-		if err != nil {
-			return nil, localfile.Error(op, file, err)
-		}
-		defer func() { _ = f.Close() }()
-		stdin = f
+func readOrder(con *console.Console, file string, dir dfs.Path) ([]string, error) {
+	names, err := readList(con, file, maxOrderBytes)
+	if err != nil {
+		return nil, err
+	}
+	if len(names) == 0 {
+		return nil, dfs.Errorf(dfs.InvalidArgument, "read the order from", file,
+			"it is empty: give one path on each line")
 	}
 
-	lines := bufio.NewScanner(stdin)
-	for lines.Scan() {
-		if name := lines.Text(); strings.HasPrefix(name, "/") {
-			names = append(names, name)
-		} else if name != "" {
-			names = append(names, path.Join(string(dir), name))
+	for i, name := range names {
+		if !strings.HasPrefix(name, "/") {
+			names[i] = path.Join(string(dir), name)
 		}
-	}
-
-	if lines.Err() != nil {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, file, "%v: give one path on each line", lines.Err())
-	} else if len(names) == 0 {
-		return nil, dfs.Errorf(dfs.InvalidArgument, op, file, "it is empty: give one path on each line")
 	}
 	return names, nil
 }

@@ -62,13 +62,13 @@ func (v *Verb) NeedsJob() bool {
 	return v.Deferred() || v.Spec.MaxRate != 0 || v.Spec.MaxRequests != 0 || v.Spec.Verify
 }
 
-// RunAll is like Run, but splits the paths into as many jobs as needed. One failed job does not
-// stop the rest, unless the cluster is unavailable.
+// RunAll is like Run, but splits the paths into as many jobs as needed. A path that is refused,
+// or a job that fails, does not stop the rest, unless the cluster is unavailable.
 func (v *Verb) RunAll(ctx context.Context, c *client.Client, paths []string) error {
 	var failed console.Failures
 	for len(paths) > 0 {
 		n := pathsPerJob(paths)
-		err := v.Run(ctx, c, paths[:n]...)
+		err := v.runUsable(ctx, c, paths[:n], &failed)
 		failed.Add(v.con, err)
 		if ctx.Err() != nil || dfs.IsKind(err, dfs.Unavailable) || dfs.IsKind(err, dfs.DeadlineExceeded) {
 			break
