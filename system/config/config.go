@@ -283,6 +283,7 @@ type Gateway struct {
 	Connections int           `yaml:"connections" doc:"connections on each port; at the limit, a new one replaces the one that has been idle longest"`
 	Requests    int           `yaml:"requests" doc:"concurrent requests of one user to one bucket; further requests wait for up to 5s; one user gets at most twice this, and all users four times"`
 	Timeout     time.Duration `yaml:"timeout" doc:"time after which the gateway disconnects a client that neither sends nor receives"`
+	Partial     bool          `yaml:"partial" doc:"let S3 and WebHDFS listings omit, instead of fail for, store entries that have no valid path; and S3 listings directories that the store refuses to list"`
 }
 
 // GatewayS3 configures the S3 API.

@@ -96,7 +96,7 @@ func (s *Server) startS3() (err error) {
 
 	s.s3, err = s3api.Start(l, s.cfg.Client, s3api.Config{
 		Auth: s.auth, WriteType: s.cfg.WriteType, Region: s.cfg.S3.Region,
-		Domain:       s.cfg.S3.Domain,
+		Domain: s.cfg.S3.Domain, PartialListings: s.cfg.Partial,
 		UploadExpiry: s.cfg.S3.Expiry, MaxConnections: 2 * s.cfg.Connections, Log: s.cfg.Log,
 		Tracer: s.cfg.Tracer, Requests: s.cfg.Metrics.Part("gateway_s3").Requests(
 			"S3 requests, excluding the time to send a download's body", "the HTTP status code"),
@@ -118,7 +118,8 @@ func (s *Server) startREST() (err error) {
 		return err
 	}
 
-	api, hdfs := rest.New(s.auth, s.cfg.Client, s.cfg.Masters, s.cfg.Version), webhdfs.New(s.auth)
+	api := rest.New(s.auth, s.cfg.Client, s.cfg.Masters, s.cfg.Version)
+	hdfs := webhdfs.New(s.auth, s.cfg.Partial)
 	s.http = &http.Server{
 		ReadHeaderTimeout: s.cfg.Timeout, IdleTimeout: s.cfg.Timeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog:    slog.NewLogLogger(s.cfg.Log.Handler(), slog.LevelDebug),

@@ -268,8 +268,8 @@ func (f *fixture) checkBuckets() {
 	f.expect(f.signed("GET /?bucket-region=eu-west-1"), 400, "regional endpoint")
 }
 
-// TestS3UnreadableDirectories checks that a listing skips what the caller or the servers may not
-// read, but fails if a whole store refuses or is down.
+// TestS3UnreadableDirectories checks that a listing skips what the caller may not read, and only with
+// gateway.partial what the servers may not. It fails if a whole store refuses or is down.
 func TestS3UnreadableDirectories(t *testing.T) {
 	f := start(t, 1)
 	store := f.mountS3()
@@ -312,7 +312,9 @@ func TestS3UnreadableDirectories(t *testing.T) {
 	failure.Store(http.StatusForbidden)
 	f.expect(f.signed("GET /data"), 403, "AccessDenied")
 	failure.Store(0)
+	f.expect(f.signed("GET /data"), 403, "AccessDenied", "denied")
 
+	f.gateway = f.addGateway("partial", "gateway.partial=true")
 	for _, pageKeys := range []int32{1, 1000} {
 		var keys []string
 		in := &s3.ListObjectsV2Input{Bucket: new(bucket), MaxKeys: &pageKeys}

@@ -104,6 +104,7 @@ func (p *Page[T]) add(item T, cursor string, limit int) bool {
 type listInput struct {
 	StatusParams
 	PageParams
+	SkipUnmappable bool `query:"skipUnmappable" doc:"Omit store entries that have no valid path, instead of failing."`
 }
 
 func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[Page[Entry]], error) {
@@ -116,7 +117,7 @@ func list(ctx context.Context, c auth.Caller, p dfs.Path, in listInput) (*body[P
 		opts = append(opts, o)
 	}
 
-	for s, err := range c.List(ctx, string(p), opts...) {
+	for s, err := range object.List(ctx, c, p, in.SkipUnmappable, opts...) {
 		if err != nil || !page.add(entryOf(s), s.Name, in.Limit) {
 			return reply(page, err)
 		}

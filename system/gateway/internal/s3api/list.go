@@ -79,14 +79,9 @@ func (r *request) list(prefix, delimiter, after string, began time.Time, limit i
 		}
 	}
 
-	dir := r.bucket
-	key := prefix[:strings.LastIndexByte(prefix, '/')+1]
-	var err error
-	if key != "" {
-		dir, _, err = pathOf(r.bucket, key)
-		if err != nil {
-			return page{}, r.c.CheckRead(r.bucket) // No key has such a prefix.
-		}
+	dir, key := directoryOf(r.bucket, prefix)
+	if strings.Contains(prefix[len(key):], "/") { // Only keys that are not paths can have this prefix.
+		l.whole = true
 	}
 
 	if err := r.c.CheckRead(dir); err != nil || limit == 0 {
@@ -107,6 +102,19 @@ func (r *request) list(prefix, delimiter, after string, began time.Time, limit i
 		}
 	}
 	return page{}, err
+}
+
+// directoryOf returns the deepest directory that could hold all keys with a prefix, and its key.
+func directoryOf(bucket dfs.Path, prefix string) (dir dfs.Path, key string) {
+	for key = prefix; ; key = key[:len(key)-1] {
+		key = key[:strings.LastIndexByte(key, '/')+1]
+		if key == "" {
+			return bucket, ""
+		}
+		if dir, _, err := pathOf(bucket, key); err == nil {
+			return dir, key
+		}
+	}
 }
 
 // successor returns the smallest string that is greater than all valid keys with the given prefix.
@@ -186,7 +194,13 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 
 	skipped, began := 0, l.from
 	until := "" // if not empty, the last key in s that has been synced
-	err := l.entries(s.Path, from, l.syncOptions(key, &until), func(e *dfs.FileStatus) error {
+	var unmappable error
+	opts := append(l.syncOptions(key, &until),
+		client.WithUnmappable(func(u dfs.Unmappable) { unmappable = l.checkUnmappable(key, u) }))
+	err := l.entries(s.Path, from, opts, func(e *dfs.FileStatus) error {
+		if unmappable != nil {
+			return unmappable
+		}
 		if until != "" && e.Name > until {
 			return errEndOfPrefix
 		}
@@ -217,6 +231,8 @@ func (l *lister) directory(s *dfs.FileStatus, key string) error {
 	})
 
 	switch ended := err == nil || errors.Is(err, errEndOfPrefix); {
+	case unmappable != nil:
+		return unmappable
 	case ended && until != "":
 		return cmp.Or(release(until+"\x00"), l.passSyncedPage())
 	case ended:
@@ -256,8 +272,9 @@ func (l *lister) passSyncedPage() error {
 	return errSeek
 }
 
-// subdirectory is like directory, but skips a directory that the caller or the servers may not
-// read. A store that refuses everything, as when its credentials have expired, fails the listing.
+// subdirectory is like directory, but skips a directory that the caller may not read. One that the
+// store refuses to list fails the listing. With PartialListings it is skipped too, unless the store
+// refuses everything, as when its credentials have expired.
 func (l *lister) subdirectory(s *dfs.FileStatus, key string) error {
 	denial := l.directory(s, key)
 	if !dfs.IsKind(denial, dfs.PermissionDenied) {
@@ -270,7 +287,7 @@ func (l *lister) subdirectory(s *dfs.FileStatus, key string) error {
 		return nil
 	}
 
-	if s.MountPoint || !l.storeAnswers(s.Path.Parent()) {
+	if !l.PartialListings || s.MountPoint || !l.storeAnswers(s.Path.Parent()) {
 		return l.convert(denial) // The result has no kind, so the ancestors are not skipped for it.
 	}
 

@@ -49,6 +49,9 @@ type Config struct {
 	Log            *slog.Logger
 	Requests       *metrics.Requests
 	Tracer         trace.Tracer
+
+	// PartialListings lets a listing omit what it cannot map or list, instead of failing.
+	PartialListings bool
 }
 
 // Server is a running S3 endpoint.

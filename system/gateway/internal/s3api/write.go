@@ -277,7 +277,7 @@ func (b *store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3
 // remove removes an object, and prunes its directories.
 func (r *request) remove(key, version string, c backend.ObjectDeletePreconditions) error {
 	p, isDir, invalid := pathOf(r.bucket, key)
-	if err := checkVersion(version); err != nil || invalid != nil {
+	if err := cmp.Or(checkVersion(version), invalid); err != nil { // The under store may have such a key.
 		return err
 	}
 
@@ -286,6 +286,9 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 		s, err = r.c.Stat(r.ctx, string(p), client.WithSyncInterval(0))
 	}
 
+	if err == nil && s.IsDir() && !isDir {
+		return r.checkShadowed(p, false)
+	}
 	if object.IsAbsent(err) || (err == nil && (s.IsDir() != isDir || (!isDir && !s.Completed))) {
 		return nil
 	} else if err != nil {
@@ -306,8 +309,8 @@ func (r *request) remove(key, version string, c backend.ObjectDeletePrecondition
 
 	switch err = r.c.Remove(r.ctx, string(p), o); {
 	case isDir && (dfs.IsKind(err, dfs.NotEmpty) || s.MountPoint): // The directory remains as a prefix of other keys.
-		if s.Xattr[metadataXattr] == nil {
-			return nil
+		if err := r.checkShadowed(p, true); err != nil || s.Xattr[metadataXattr] == nil {
+			return err
 		}
 		return cmp.Or(r.removeXattr(p, dfs.PropertiesXattr), r.removeXattr(p, metadataXattr))
 	case err != nil && !object.IsAbsent(err):

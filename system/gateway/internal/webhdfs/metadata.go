@@ -90,7 +90,7 @@ func (r *request) entries(after string, visit func(fileStatus) bool) error {
 	}
 
 	walker := client.ByWalker(r.RemoteAddr)
-	for s, err := range r.c.List(r.ctx, string(dir.Path), client.WithResumeAfter(after), walker) {
+	for s, err := range object.List(r.ctx, r.c, dir.Path, r.partial, client.WithResumeAfter(after), walker) {
 		if err != nil {
 			return err
 		}

@@ -41,6 +41,8 @@ type request struct {
 	// invalid is the first error in a parameter. An operation must check it before it changes
 	// anything.
 	invalid error
+	// partial lets a listing omit the entries that have no path.
+	partial bool
 }
 
 // fields is a JSON object.
@@ -106,10 +108,12 @@ func OperationOf(r *http.Request) string {
 }
 
 // New returns the handler for the URLs below Prefix.
-func New(a *auth.Authenticator) http.Handler {
+func New(a *auth.Authenticator, partialListings bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
-		serve := serveOperation
+		serve := func(a *auth.Authenticator, w http.ResponseWriter, r *http.Request) (fields, error) {
+			return serveOperation(a, w, r, partialListings)
+		}
 		if r.URL.Path == tokenPath {
 			serve = exchangeToken
 		}
@@ -137,8 +141,8 @@ func exchangeToken(a *auth.Authenticator, w http.ResponseWriter, r *http.Request
 	return fields{"access_token": token, "token_type": "Bearer", "expires_in": "3600"}, err
 }
 
-func serveOperation(a *auth.Authenticator, w http.ResponseWriter, h *http.Request) (_ fields, err error) {
-	r := &request{Request: h, w: w, ctx: h.Context(), params: url.Values{}}
+func serveOperation(a *auth.Authenticator, w http.ResponseWriter, h *http.Request, partial bool) (_ fields, err error) {
+	r := &request{Request: h, w: w, ctx: h.Context(), params: url.Values{}, partial: partial}
 	query, err := url.ParseQuery(h.URL.RawQuery)
 	if err != nil {
 		return nil, illegal("read the query", "", "%v", err)

@@ -229,7 +229,7 @@ func (v *view) list(op *proto.ListStatus, read pageReader) (*proto.Result, error
 	if v.mayLease(op.StreamId, op.Path, p) && !op.Locations && !op.Access {
 		res.CacheLease = v.grantor(op.StreamId).Page(p, op.StartAfter, res.NextToken)
 	}
-	if dir.IsDir() && res.Status.MountId != 0 && op.StartAfter == "" {
+	if dir.IsDir() && res.Status.MountId != 0 && isFirstPage(op) {
 		res.Unmappable, err = namespace.UnmappableIn(v.reader, dir.ID)
 	}
 	return res, err

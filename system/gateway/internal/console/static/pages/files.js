@@ -46,7 +46,7 @@ export default {
     }
     const from = view.parameters.get("from");
     const after = from ? justBefore(from) : view.parameters.get("after");
-    const page = await view.get("/entries", { path, after, limit: pageEntries, locations: true });
+    const page = await view.get("/entries", { path, after, limit: pageEntries, locations: true, skipUnmappable: true });
     summarize(view, [entry, ...page.items.filter(isDirectory)]);
     const virtual = entry.inSnapshot || entry.name === ".snapshot";
     return { entry, page, snapshots: virtual ? null : await view.get("/snapshots", { path }) };
