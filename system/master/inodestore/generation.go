@@ -6,9 +6,11 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/errors/oserror"
 	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/forebay/forebay/system/dfs"
 )
@@ -203,7 +205,7 @@ func (s *pebbleStore) Replace(dir string) error {
 	if err := s.fs.RemoveAll(next); err != nil && !oserror.IsNotExist(err) { // left by a failed Replace
 		return diskError(err, "replace inode store", next)
 	}
-	if err := s.fs.Rename(dir, next); err != nil {
+	if err := s.moveCheckpoint(dir, next); err != nil {
 		return diskError(err, "replace inode store", dir)
 	}
 
@@ -226,6 +228,28 @@ func (s *pebbleStore) Replace(dir string) error {
 	old.retired.Store(true)
 	old.release()
 	return nil
+}
+
+// moveCheckpoint renames a checkpoint, or copies it if the journal is on another file system.
+func (s *pebbleStore) moveCheckpoint(from, to string) error {
+	if err := s.fs.Rename(from, to); !errors.Is(err, syscall.EXDEV) {
+		return err
+	}
+
+	names, err := s.fs.List(from)
+	if err != nil {
+		return err
+	}
+	if err := s.fs.makeDir(to); err != nil {
+		return err
+	}
+
+	for _, name := range names {
+		if err := vfs.Copy(s.fs, s.fs.PathJoin(from, name), s.fs.PathJoin(to, name)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(s.fs.syncDir(to), s.fs.RemoveAll(from))
 }
 
 // repairCurrent rewrites the CURRENT file to name the open database, if a failed Replace may have
