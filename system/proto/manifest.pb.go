@@ -82,6 +82,9 @@ type ManifestEntry struct {
 	ObjectVersion string                 `protobuf:"bytes,6,opt,name=object_version,json=objectVersion,proto3" json:"object_version,omitempty"` // empty if the store keeps no versions, or if there is a copy
 	Target        []byte                 `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`                                    // of a symbolic link
 	Xattrs        []*ManifestXattr       `protobuf:"bytes,8,rep,name=xattrs,proto3" json:"xattrs,omitempty"`                                    // by ascending name
+	// The object's path below the snapshot's directory, if that is not the entry's own path. Only
+	// format 0 wrote it, for hard links.
+	Object string `protobuf:"bytes,9,opt,name=object,proto3" json:"object,omitempty"`
 	// If set, the content is read from the repository's copy with this name, which has 32 bytes.
 	Copy            []byte `protobuf:"bytes,10,opt,name=copy,proto3" json:"copy,omitempty"`
 	CopyFingerprint string `protobuf:"bytes,11,opt,name=copy_fingerprint,json=copyFingerprint,proto3" json:"copy_fingerprint,omitempty"`
@@ -178,6 +181,13 @@ func (x *ManifestEntry) GetXattrs() []*ManifestXattr {
 		return x.Xattrs
 	}
 	return nil
+}
+
+func (x *ManifestEntry) GetObject() string {
+	if x != nil {
+		return x.Object
+	}
+	return ""
 }
 
 func (x *ManifestEntry) GetCopy() []byte {
@@ -651,7 +661,7 @@ var File_forebay_v1_manifest_proto protoreflect.FileDescriptor
 const file_forebay_v1_manifest_proto_rawDesc = "" +
 	"\n" +
 	"\x19forebay/v1/manifest.proto\x12\n" +
-	"forebay.v1\x1a\x17forebay/v1/common.proto\"\xa2\x03\n" +
+	"forebay.v1\x1a\x17forebay/v1/common.proto\"\xba\x03\n" +
 	"\rManifestEntry\x12(\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x14.forebay.v1.FileTypeR\x04type\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x12\n" +
@@ -660,7 +670,8 @@ const file_forebay_v1_manifest_proto_rawDesc = "" +
 	"\vfingerprint\x18\x05 \x01(\tR\vfingerprint\x12%\n" +
 	"\x0eobject_version\x18\x06 \x01(\tR\robjectVersion\x12\x16\n" +
 	"\x06target\x18\a \x01(\fR\x06target\x121\n" +
-	"\x06xattrs\x18\b \x03(\v2\x19.forebay.v1.ManifestXattrR\x06xattrs\x12\x12\n" +
+	"\x06xattrs\x18\b \x03(\v2\x19.forebay.v1.ManifestXattrR\x06xattrs\x12\x16\n" +
+	"\x06object\x18\t \x01(\tR\x06object\x12\x12\n" +
 	"\x04copy\x18\n" +
 	" \x01(\fR\x04copy\x12)\n" +
 	"\x10copy_fingerprint\x18\v \x01(\tR\x0fcopyFingerprint\x12\x14\n" +

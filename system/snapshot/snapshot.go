@@ -10,6 +10,7 @@ package snapshot
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"encoding/hex"
@@ -158,7 +159,7 @@ func ChunkRef(source *proto.SnapshotSource, chunk *proto.ManifestRef) *proto.Fil
 func FileRef(source *proto.SnapshotSource, e *manifest.Entry) *proto.FileRef {
 	f := &proto.FileRef{
 		Inode: e.Inode, Version: e.Version, BlockSize: e.BlockSize, Length: e.Length, Persisted: true,
-		MountId: source.DataMount, UfsPath: ufs.Join(source.DataDir, e.Path),
+		MountId: source.DataMount, UfsPath: ufs.Join(source.DataDir, cmp.Or(e.Object, e.Path)),
 		Fingerprint: e.Fingerprint, Snapshot: &proto.SnapshotRef{Id: source.Id, ObjectVersion: e.ObjectVersion},
 	}
 

@@ -194,6 +194,8 @@ func checkContent(e *proto.ManifestEntry) error {
 		return errors.New("its length is out of range")
 	case e.Length > 0 && e.Fingerprint == "":
 		return errors.New("it has no fingerprint, so a change could not be detected")
+	case e.Object != "" && !validPath(e.Object):
+		return errors.New("its object is not below the snapshot's directory")
 	case len(e.Copy) > 0 && (len(e.Copy) != sha256.Size || e.CopyFingerprint == "" || e.ObjectVersion != ""):
 		return errors.New("its copy is malformed")
 	}

@@ -1,6 +1,7 @@
 package repository
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -24,6 +25,7 @@ const (
 	descriptorFormat   = 1
 	maxDescriptorBytes = 64 << 10
 	digestPrefix       = "sha256:"
+	opReadDescriptor   = "read descriptor"
 )
 
 // descriptor is the stored form of a snapshot. Its object has the snapshot's name.
@@ -84,9 +86,16 @@ func encodeDescriptor(s *proto.DatasetSnapshot) []byte {
 }
 
 func decodeDescriptor(data []byte) (*proto.DatasetSnapshot, error) {
-	var d descriptor
-	if len(data) > maxDescriptorBytes || json.Unmarshal(data, &d) != nil || d.Format != descriptorFormat {
+	return decodeWithDefaults(data, descriptor{})
+}
+
+// decodeWithDefaults takes the fields that data lacks from d.
+func decodeWithDefaults(data []byte, d descriptor) (*proto.DatasetSnapshot, error) {
+	if len(data) > maxDescriptorBytes || json.Unmarshal(data, &d) != nil || d.Format < descriptorFormat {
 		return nil, fmt.Errorf("it is not a descriptor of format %d", descriptorFormat)
+	}
+	if d.Format > descriptorFormat {
+		return nil, fmt.Errorf("it has format %d, so it needs a later release, or is damaged", d.Format)
 	}
 
 	digest, _ := ParseDigest(d.Digest) // ValidRef rejects a missing digest.
@@ -151,78 +160,155 @@ func (r *Repository) PutDescriptor(ctx context.Context, s *proto.DatasetSnapshot
 // RemoveDescriptor removes the descriptor of s. It does nothing if there is none, or if another
 // snapshot has the name.
 func (r *Repository) RemoveDescriptor(ctx context.Context, s *proto.DatasetSnapshot) error {
-	stored, err := r.Descriptor(ctx, s.Name)
+	stored, err := r.objectOf(ctx, s)
 	switch {
-	case IsMissing(err), err == nil && !snapshot.Same(stored, s):
+	case IsMissing(err):
 		return nil
 	case err != nil:
 		return err
 	}
-	return r.RemoveName(ctx, s.Name)
+	return r.removeKey(ctx, stored.key)
 }
 
 // RemoveName removes whatever descriptor has the name, even a damaged one.
 func (r *Repository) RemoveName(ctx context.Context, name string) error {
-	return r.remove(ctx, descriptorPath(name))
+	all, err := r.named(ctx, name)
+	for _, one := range all {
+		err = cmp.Or(err, r.removeKey(ctx, one.key))
+	}
+	return err
 }
 
-// Descriptor reads the descriptor with a name. It returns Corrupted if that is malformed. The
-// result has no locations. Its Directory is empty if it is the one that has the repository, and
-// otherwise a path in the creating cluster.
+// Descriptor reads the descriptor with a name. It returns Corrupted if that is malformed, and
+// Conflict if several of format 0 have the name. The result has no locations. Its Directory is
+// empty if it is the one that has the repository, and otherwise a path in the creating cluster.
 func (r *Repository) Descriptor(ctx context.Context, name string) (*proto.DatasetSnapshot, error) {
-	const op = "read descriptor"
+	all, err := r.named(ctx, name)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(all) == 0:
+		return nil, r.errNoDescriptor(name)
+	case len(all) > 1:
+		return nil, dfs.Errorf(dfs.Conflict, opReadDescriptor, r.path(descriptorPath(name)),
+			"%d dataset snapshots of format 0 have this name: in the store, move each of these objects to a "+
+				"directory with a name of its own", len(all))
+	}
+	return all[0].snapshot, all[0].damage
+}
+
+// CheckDescriptor returns NotFound if s has no descriptor, and Corrupted if that is malformed.
+func (r *Repository) CheckDescriptor(ctx context.Context, s *proto.DatasetSnapshot) error {
+	_, err := r.objectOf(ctx, s)
+	return err
+}
+
+func (r *Repository) objectOf(ctx context.Context, s *proto.DatasetSnapshot) (*object, error) {
+	all, err := r.named(ctx, s.Name)
+	for _, one := range all {
+		if one.damage == nil && snapshot.Same(one.snapshot, s) {
+			return one, nil
+		}
+	}
+
+	if len(all) == 1 {
+		err = all[0].damage
+	}
+	return nil, cmp.Or(err, r.errNoDescriptor(s.Name))
+}
+
+func (r *Repository) errNoDescriptor(name string) error {
+	return dfs.Errorf(dfs.NotFound, opReadDescriptor, r.path(descriptorPath(name)),
+		"the repository has no dataset snapshot with this name: see 'forebay snapshot ls --stored'")
+}
+
+// Stored returns the descriptors with a name, and reports damage in the result. Only in format 0
+// can there be several.
+func (r *Repository) Stored(ctx context.Context, name string) (stored []*proto.StoredSnapshot, _ error) {
+	all, err := r.named(ctx, name)
+	for _, one := range all {
+		stored = append(stored, one.stored())
+	}
+	return stored, err
+}
+
+// object is an object in descriptorsDir. Either snapshot or damage is set.
+type object struct {
+	key      string
+	snapshot *proto.DatasetSnapshot
+	damage   error
+}
+
+func (o *object) stored() *proto.StoredSnapshot {
+	if o.damage != nil {
+		name, _, _ := strings.Cut(o.key, "/")
+		return &proto.StoredSnapshot{Snapshot: &proto.DatasetSnapshot{Name: name}, Damage: o.damage.Error()}
+	}
+	return &proto.StoredSnapshot{Snapshot: o.snapshot}
+}
+
+// named reads the objects that describe a snapshot with the name.
+func (r *Repository) named(ctx context.Context, name string) ([]*object, error) {
+	one, err := r.readObject(ctx, name)
+	if dfs.IsKind(err, dfs.IsDirectory) {
+		return r.namedInFormat0(ctx, name)
+	}
+	if one == nil {
+		return nil, err
+	}
+	return []*object{one}, nil
+}
+
+// readObject returns nil if there is no such object.
+func (r *Repository) readObject(ctx context.Context, key string) (*object, error) {
 	if err := r.pace(ctx, 0, 1); err != nil {
 		return nil, err
 	}
 
-	data, err := r.read(ctx, descriptorPath(name), maxDescriptorBytes)
-	if IsMissing(err) || dfs.IsKind(err, dfs.IsDirectory) {
-		return nil, dfs.Errorf(dfs.NotFound, op, r.path(descriptorPath(name)),
-			"the repository has no dataset snapshot with this name: see 'forebay snapshot ls --stored'")
-	} else if err != nil {
-		return nil, err
-	}
-
-	stored, err := decodeDescriptor(data)
-	if err != nil {
-		return nil, dfs.Errorf(dfs.Corrupted, op, r.path(descriptorPath(name)),
-			"%v: restore it, or remove it with 'forebay snapshot prune DIR NAME'", err)
-	}
-
-	stored.Name = name
-	return stored, nil
-}
-
-// Stored is like Descriptor, but returns nil if there is none, and reports damage in the result.
-func (r *Repository) Stored(ctx context.Context, name string) (*proto.StoredSnapshot, error) {
-	s, err := r.Descriptor(ctx, name)
+	data, err := r.read(ctx, descriptorPath(key), maxDescriptorBytes)
 	switch {
 	case IsMissing(err):
 		return nil, nil
 	case IsDamage(err):
-		return &proto.StoredSnapshot{Snapshot: &proto.DatasetSnapshot{Name: name}, Damage: err.Error()}, nil
+		return &object{key: key, damage: err}, nil
 	case err != nil:
 		return nil, err
 	}
-	return &proto.StoredSnapshot{Snapshot: s}, nil
+
+	var stored *proto.DatasetSnapshot
+	if isFormat0Key(key) {
+		stored, err = r.decodeFormat0(key, data)
+	} else {
+		stored, err = decodeDescriptor(data)
+	}
+	if err != nil {
+		return &object{key: key, damage: dfs.Errorf(dfs.Corrupted, opReadDescriptor, r.path(descriptorPath(key)),
+			"%v: restore it, or remove it with 'forebay snapshot prune DIR NAME'", err)}, nil
+	}
+
+	stored.Name, _, _ = strings.Cut(key, "/")
+	return &object{key: key, snapshot: stored}, nil
 }
 
 var errStopped = errors.New("the caller has stopped the listing")
 
-// Descriptors yields the snapshots whose names follow after, in order. An error ends the sequence.
+// Descriptors yields the snapshots whose Key follows after, in order. An error ends the sequence.
 func (r *Repository) Descriptors(ctx context.Context, after string) iter.Seq2[*proto.StoredSnapshot, error] {
 	return func(yield func(*proto.StoredSnapshot, error) bool) {
 		var names []string
 		flush := func() error {
-			found := make([]*proto.StoredSnapshot, len(names))
+			found := make([]*object, len(names))
 			err := ForEach(ctx, r.Host, len(names), func(i int) (err error) {
-				found[i], err = r.Stored(ctx, names[i])
+				found[i], err = r.readObject(ctx, names[i])
+				if dfs.IsKind(err, dfs.IsDirectory) {
+					return nil
+				}
 				return err
 			})
 			names = nil
 
 			for _, s := range found {
-				if err == nil && s != nil && !yield(s, nil) {
+				if err == nil && s != nil && !yield(s.stored(), nil) {
 					return errStopped
 				}
 			}
@@ -230,7 +316,7 @@ func (r *Repository) Descriptors(ctx context.Context, after string) iter.Seq2[*p
 		}
 
 		err := r.list(ctx, descriptorsDir, after, func(key string) error {
-			if snapshot.ValidName(key) { // Other objects are other programs'.
+			if snapshot.ValidName(key) || isFormat0Key(key) { // Other objects are other programs'.
 				names = append(names, key)
 			}
 			if len(names) < concurrency {

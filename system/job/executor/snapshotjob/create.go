@@ -76,7 +76,8 @@ func (c *creation) start(ctx context.Context) (err error) {
 		return err
 	}
 
-	if _, err := c.repo.Descriptor(ctx, c.Record.Name); err == nil { // Writing the descriptor decides.
+	// Writing the descriptor decides, except against descriptors of format 0.
+	if _, err := c.repo.Descriptor(ctx, c.Record.Name); err == nil || dfs.IsKind(err, dfs.Conflict) {
 		return c.repo.ErrNameTaken(c.Record.Name)
 	}
 

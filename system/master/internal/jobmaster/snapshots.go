@@ -228,7 +228,7 @@ func (v *Validator) StoredSnapshots(
 
 		page.Snapshots = append(page.Snapshots, s)
 		if len(page.Snapshots) == storedPage.On(v.Host) {
-			page.Next = s.Snapshot.Name
+			page.Next = repository.Key(s.Snapshot)
 			break
 		}
 	}
@@ -281,8 +281,8 @@ func (v *Validator) checkStored(ctx context.Context, s *proto.DatasetSnapshot) e
 		return err
 	}
 
-	stored, err := repo.Descriptor(ctx, s.Name)
-	removed := repository.IsMissing(err) || (err == nil && !snapshot.Same(stored, s))
+	err = repo.CheckDescriptor(ctx, s)
+	removed := repository.IsMissing(err)
 	switch {
 	case removed && snapshot.InOwnRepository(s): // The next sync forgets it.
 		return nil

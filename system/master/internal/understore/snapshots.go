@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/master/inodestore"
@@ -109,8 +110,9 @@ func (m *Manager) syncSnapshotsLocked(ctx context.Context, lock *namespace.PathL
 
 	var found []*proto.DatasetSnapshot
 	for _, s := range stored {
-		if s.Damage == "" && s.Snapshot.Directory == "" && !taken[s.Snapshot.Name] {
+		if s.Damage == "" && s.Snapshot.Directory == "" && !taken[s.Snapshot.Name] && !m.belongsElsewhere(s.Snapshot) {
 			found = append(found, s.Snapshot)
+			taken[s.Snapshot.Name] = true
 		}
 	}
 
@@ -193,11 +195,7 @@ func readDescriptors(
 	ctx context.Context, repo *repository.Repository, name string,
 ) (all []*proto.StoredSnapshot, _ error) {
 	if name != "" {
-		s, err := repo.Stored(ctx, name)
-		if s == nil {
-			return nil, err
-		}
-		return []*proto.StoredSnapshot{s}, nil
+		return repo.Stored(ctx, name)
 	}
 
 	for s, err := range repo.Descriptors(ctx, "") {
@@ -219,12 +217,16 @@ func isGone(s *proto.DatasetSnapshot, stored []*proto.StoredSnapshot) bool {
 		return false
 	}
 
-	for _, d := range stored {
-		if d.Snapshot.Name == s.Name {
-			return d.Damage == "" && !snapshot.Same(d.Snapshot, s)
-		}
-	}
-	return true
+	return !slices.ContainsFunc(stored, func(d *proto.StoredSnapshot) bool {
+		return d.Snapshot.Name == s.Name && (d.Damage != "" || snapshot.Same(d.Snapshot, s))
+	})
+}
+
+// belongsElsewhere reports whether a descriptor of format 0, whose directory is a guess, is known
+// to describe another directory.
+func (m *Manager) belongsElsewhere(stored *proto.DatasetSnapshot) bool {
+	return repository.HasFormat0(stored) && slices.ContainsFunc(m.State.DatasetSnapshots().All(),
+		func(s *proto.DatasetSnapshot) bool { return snapshot.Same(s, stored) })
 }
 
 // makeRecords turns descriptors from the repository in dir into records. A manifest can name any
@@ -236,9 +238,12 @@ func (m *Manager) makeRecords(
 	var readers *proto.DatasetSnapshot
 	for _, s := range found {
 		var err error
-		if mount.POSIX {
+		switch {
+		case repository.HasFormat0(s): // It does not say who may read it.
+			s.Owner, s.Mode = m.superuserName(), 0o400
+		case mount.POSIX:
 			err = m.limitByAuthor(ctx, repo, s)
-		} else {
+		default:
 			if readers == nil {
 				readers, err = m.readersOf(ctx, mount, dir)
 			}
