@@ -7,6 +7,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,9 +18,9 @@ import (
 	"github.com/forebay/forebay/system/testenv"
 )
 
-// TestSavedState starts this build on the directories and the backup of every release. The files
-// must have their contents, and each query in testdata/create.sh must return at least what the
-// release returned.
+// TestSavedState starts this build on the directories and the backup of every release, and on
+// those of format 0. The files must have their contents, and each query in testdata/create.sh must
+// return at least what the release returned.
 func TestSavedState(t *testing.T) {
 	testenv.NeedRoot(t)
 	testenv.NeedPrograms(t, "unshare", "ip", "tar", "bash", "curl")
@@ -35,13 +36,44 @@ func TestSavedState(t *testing.T) {
 	}
 
 	for _, archive := range archives {
-		dir := runScript(t, "open.sh", archive)
-		for _, saved := range matches(t, filepath.Join(dir, "saved", "*.json")) {
-			for _, way := range []string{"restarted", "replayed", "restored"} {
-				answer := filepath.Join(way, filepath.Base(saved))
-				checkContains(t, archive+": "+answer, decode(t, filepath.Join(dir, answer)), decode(t, saved))
-			}
+		checkAnswers(t, "open.sh", archive, "restarted", "replayed", "restored")
+	}
+	checkAnswers(t, "format-0/open-three.sh", "testdata/format-0/three.tar.gz", "restarted", "failed-over")
+}
+
+// checkAnswers opens an archive with a script, which leaves a directory of answers for each way.
+func checkAnswers(t *testing.T, script, archive string, ways ...string) {
+	t.Helper()
+	dir := runScript(t, script, archive)
+	for _, saved := range matches(t, filepath.Join(dir, "saved", "*.json")) {
+		want := decode(t, saved)
+		if filepath.Base(filepath.Dir(archive)) == "format-0" {
+			convertAnswer(want)
 		}
+
+		for _, way := range ways {
+			answer := filepath.Join(way, filepath.Base(saved))
+			checkContains(t, archive+": "+answer, decode(t, filepath.Join(dir, answer)), want)
+		}
+	}
+}
+
+// convertAnswer makes the changes that the conversion of format 0 has announced.
+func convertAnswer(answer any) {
+	switch answer := answer.(type) {
+	case []any:
+		for _, value := range answer {
+			convertAnswer(value)
+		}
+	case map[string]any:
+		if answer["path"] == "/scratch/hard" {
+			clear(answer)
+			maps.Copy(answer, map[string]any{"path": "/scratch/hard", "type": "symlink", "target": "cached"})
+		}
+
+		delete(answer, "links")
+		delete(answer, "ttl")
+		delete(answer, "ttlAction")
 	}
 }
 

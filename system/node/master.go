@@ -13,6 +13,7 @@ import (
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/format"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/statedir"
@@ -85,6 +86,10 @@ func startMaster(
 	c := &cfg.Master
 	peers, err := parsePeers(c)
 	if err != nil {
+		return nil, err
+	}
+
+	if err := convertMaster(h, c.Journal.Dir, c.Metadata.Dir, log); err != nil {
 		return nil, err
 	}
 
@@ -179,6 +184,10 @@ func RestoreMaster(h host.Host, cfg *config.Config, backup io.Reader) (uint64, e
 // See raftjournal.Recover.
 func RecoverMaster(h host.Host, cfg *config.Config) (raftjournal.Recovery, error) {
 	c := &cfg.Master
+	if err := format.Check(disk.Of(h), c.Journal.Dir, c.Metadata.Dir); err != nil {
+		return raftjournal.Recovery{}, err
+	}
+
 	address, _ := ownPeer(c)
 	if address == "" {
 		var err error
@@ -263,6 +272,7 @@ func (m *Master) openMaster(
 
 	statedir.MarkTree(c.Journal.Dir)
 	statedir.MarkTree(c.Metadata.Dir)
+	format.Mark(disk.Of(h), c.Journal.Dir, c.Metadata.Dir)
 	members.master.Store(opened)
 	return opened, nil
 }

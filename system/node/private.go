@@ -42,8 +42,8 @@ func (c *Cluster) startPrivate(private PrivateConfig) error {
 	cfg.Security.Rate = 0 // There are no other users to protect.
 	cfg.Master.Address = anyPort
 	cfg.Master.HTTP.Address = ""
-	cfg.Master.Journal = config.Journal{Address: anyPort, Dir: filepath.Join(c.Dir, "journal")}
-	cfg.Master.Metadata.Dir = filepath.Join(c.Dir, "metadata")
+	cfg.Master.Journal = config.Journal{Address: anyPort, Dir: filepath.Join(c.Dir, privateJournalDir)}
+	cfg.Master.Metadata.Dir = filepath.Join(c.Dir, privateMetadataDir)
 
 	m, err := StartMaster(c.h, cfg, private.Log.With("node", "master"), private.Drivers)
 	if err != nil {

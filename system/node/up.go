@@ -15,7 +15,9 @@ import (
 
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/format"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/trust"
 	"github.com/forebay/forebay/system/security/pki"
 	"github.com/forebay/forebay/system/ufs/drivers"
@@ -123,10 +125,15 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 		return nil, err
 	}
 
+	if err := format.Check(disk.Of(h), dir); err != nil {
+		return nil, err
+	}
+
 	l, err := resolveLayout(dir, cfg)
 	if err != nil {
 		return nil, err
 	}
+	format.Mark(disk.Of(h), dir)
 
 	c := &Cluster{Dir: dir, h: h, layout: l, noPacking: cfg.NoPacking, exported: cfg.Exported}
 	if err := c.start(cfg.Log); err != nil {

@@ -13,6 +13,8 @@ import (
 	"github.com/forebay/forebay/system/client/hostclient"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/format"
+	"github.com/forebay/forebay/system/format0"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/statedir"
@@ -62,6 +64,10 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 // one in the background. Recovery has no timeout; clients that connect wait until it is done. On
 // error, all ports and files are released.
 func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (_ *Worker, err error) {
+	if err := checkWorkerFormat(h, &cfg.Worker); err != nil {
+		return nil, err
+	}
+
 	monitor, err := NewMonitor(cfg, "worker", log)
 	if err != nil {
 		return nil, err
@@ -129,7 +135,7 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 			return stores.open(ctx, dfs.Path(m.Path), m.Uri, m.Options)
 		},
 		Diagnostics: w.monitor.diagnostics, Machine: cfg.Locality.Machine, Zone: cfg.Locality.Zone,
-		PositionInterval: positionInterval,
+		PositionInterval: positionInterval, ConvertTier: format0.ConvertTier,
 	})
 
 	if cfg.Security.Private { // A shared leader must not get a request for each miss in a snapshot.
@@ -144,6 +150,7 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 
 	hostclient.RememberMasters(w.client, w.worker.Masters())
 	statedir.MarkFiles(c.Dir)
+	format.Mark(disk.Of(w.h), c.Dir)
 	for _, t := range settings.Tiers {
 		statedir.MarkTree(t.Dir)
 	}

@@ -90,6 +90,12 @@ func (w *Worker) attachTier(t *tier.Tier) error {
 		w.cluster.Store(&owner.Cluster)
 	}
 
+	if w.c.ConvertTier != nil {
+		if err := w.c.ConvertTier(fs, dir); err != nil {
+			return tier.Convert(err, "convert tier", dir)
+		}
+	}
+
 	owned.token = owner.Token
 	return tier.Convert(lockErr, op, dir)
 }

@@ -38,6 +38,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
@@ -66,6 +68,8 @@ type Config struct {
 	Masters []string      // addresses, in any order
 	// Machine and Zone say where the worker runs. The defaults are those of Host.Locality.
 	Machine, Zone string
+	// ConvertTier, if set, brings a locked tier of this worker to the current format.
+	ConvertTier func(fs vfs.FS, dir string) error
 	// PositionInterval is how often the masters' journal position is saved while it changes. If it
 	// is zero, as it must be on a simulated host, that happens only for a new leader and in Stop.
 	PositionInterval time.Duration

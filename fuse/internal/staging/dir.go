@@ -22,6 +22,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/format"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/trust"
@@ -94,6 +95,11 @@ func Prepare(path string) (string, error) {
 			parent = os.TempDir()
 		}
 		path = trust.PrivateDir(parent, fmt.Sprintf("forebay-staging-%d", os.Getuid()))
+	}
+
+	// Unsent files and their destinations have format 1 as long as the directory has no mark.
+	if err := format.Check(disk.Real, path); err != nil {
+		return "", err
 	}
 
 	err := trust.CheckDir(path) // Do not take a shared directory away from its other users.

@@ -26,6 +26,17 @@ start_cluster() {
 	await_worker
 }
 
+# start_masters N... starts some of three masters.
+start_masters() {
+	for n in "$@"; do
+		FOREBAY_MASTER_ID=m$n FOREBAY_MASTER_ADDRESS=127.0.0.1:2000$n FOREBAY_MASTER_HTTP_ADDRESS=127.0.0.1:2200$n \
+			FOREBAY_MASTER_JOURNAL_ADDRESS=127.0.0.1:2100$n FOREBAY_MASTER_JOURNAL_DIR=/srv/m$n/journal \
+			FOREBAY_MASTER_METADATA_DIR=/srv/m$n/metadata forebay master >&2 &
+		master=$!
+		masters[n]=$!
+	done
+}
+
 await_worker() {
 	until forebay admin report 2>/dev/null | grep -w live >/dev/null; do
 		kill -0 $master $worker

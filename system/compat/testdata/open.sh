@@ -3,10 +3,43 @@
 
 expect() { forebay fs cat "$1" | cmp - <(content "$2"); }
 
+# The state of format 0 is older than /s3/data/link. It has a hard link and a TTL.
+is_format0() { [[ $ARCHIVE == */format-0/* ]]; }
+
+contents() { find "$@" -printf '%p\n' -type f -exec cksum {} + | sort; }
+
+# expect_refusal TEXT COMMAND... expects a failure that says TEXT, and changes no directory.
+expect_refusal() {
+	local before dirs
+	dirs=$(ls -d journal metadata worker up cache 2>/dev/null || true)
+	before=$(contents $dirs)
+	if timeout 60 "${@:2}" 2>refusal; then
+		return 1
+	fi
+
+	grep -F "$1" refusal || { cat refusal && false; }
+	diff <(echo "$before") <(contents $dirs)
+}
+
+accept_changes() {
+	if is_format0; then
+		expect_refusal '"/scratch/hard" is a hard link to "/scratch/cached"' forebay master
+		grep -F '"/s3/data/uncached" has a TTL' refusal
+		forebay admin convert journal metadata
+	fi
+}
+
+# expect_later_format_refused DIR COMMAND...
+expect_later_format_refused() {
+	mv "$1/FORMAT-1" "$1/FORMAT-2"
+	expect_refusal 'it has format 2' "${@:2}"
+	mv "$1/FORMAT-2" "$1/FORMAT-1"
+}
+
 expect_stored_files() {
 	expect /s3/data/uncached 7000
 	expect /s3/late/renamed 1000
-	expect /s3/data/link 5000
+	is_format0 || expect /s3/data/link 5000
 	expect /s3/data/.snapshot/v1/removed 9000
 	forebay snapshot verify /s3/data v1
 }
@@ -36,12 +69,15 @@ expect_certificates_work() {
 }
 
 tar --xattrs -xzf "$ARCHIVE"
+sed -i 's/fs count/fs du/' queries
 
 start_store
 start_mount
 umount mnt
 wait $mount
 content 6000 | cmp - store/buckets/standalone/queued
+expect_later_format_refused cache/s3-* env -u FOREBAY_CONFIG forebay mount s3://standalone mnt "${store_options[@]}" \
+	--cache-dir /srv/cache --restart=false
 kill_store
 
 start_up
@@ -50,9 +86,13 @@ expect /cached 8000
 grep -qFf up.token up.out
 kill $up
 wait $up
+expect_later_format_refused up env -u FOREBAY_CONFIG forebay up --dir /srv/up
 
 # The store is down, so these files can only come from the worker's directory.
+accept_changes
 start_cluster
+expect /scratch/cached 2000000
+! is_format0 || expect /scratch/hard 2000000
 expect /s3/data/small 5000
 expect /s3/data/large 3000000
 
@@ -68,6 +108,11 @@ content 4000 | forebay fs put - /s3/new
 expect /s3/new 4000
 stop_cluster
 
+expect_later_format_refused journal forebay master
+expect_later_format_refused metadata forebay master
+expect_later_format_refused worker forebay worker
+expect_later_format_refused worker/ssd forebay worker
+
 if (($(date +%s) < $(<certs/expiry))); then
 	expect_certificates_work
 fi
@@ -75,12 +120,19 @@ fi
 # Without the inode store, the master has to read the release's Raft snapshot and journal entries.
 rm -r journal metadata worker
 tar -xzf "$ARCHIVE" ./journal ./worker
+accept_changes
 start_cluster
 describe replayed
 stop_cluster
 
 rm -r journal metadata
-forebay admin restore /srv/backup
+if is_format0; then
+	mkdir journal
+	expect_refusal '"/scratch/hard" is a hard link' forebay admin restore /srv/backup
+	forebay admin restore --convert /srv/backup
+else
+	forebay admin restore /srv/backup
+fi
 start_cluster
 describe restored
 expect_stored_files

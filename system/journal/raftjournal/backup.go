@@ -9,12 +9,14 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/format"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 )
@@ -89,7 +91,9 @@ func Restore(config Config, backup io.Reader) (uint64, error) {
 	}
 
 	index, stream, err := peekIndex(backup)
-	if err != nil {
+	if dfs.IsKind(err, dfs.UnsupportedFeature) {
+		return 0, err
+	} else if err != nil {
 		return 0, dfs.Errorf(dfs.Corrupted, op, dir, "not a Forebay backup: %v", err)
 	}
 
@@ -192,6 +196,9 @@ func peekIndex(r io.Reader) (uint64, io.Reader, error) {
 	var head streamHead
 	if err := json.Unmarshal(data, &head); err != nil {
 		return 0, nil, err
+	}
+	if head.Format > streamFormat {
+		return 0, nil, format.Unknown("the backup", strconv.Itoa(head.Format))
 	}
 	if head.StateIndex == 0 {
 		return 0, nil, errors.New("it contains no state")

@@ -46,6 +46,8 @@ type hello struct {
 	Creator        bool
 	Force          bool   // Config.ForceBootstrap
 	Peers          uint32 // a checksum of Config.Peers; 0 if there are none
+	// Rewrites is set by every build that rewrites an earlier encoding before it starts.
+	Rewrites bool `json:",omitempty"`
 
 	// The remaining fields are set only in responses to probes.
 	Members             []journal.Member `json:",omitempty"`
@@ -100,7 +102,8 @@ func (a *admission) describe(full bool) hello {
 	id := a.identity()
 	h := hello{Member: id.Member, Process: a.process, Cluster: id.Cluster, Origin: id.Origin, Backup: id.Backup,
 		History: a.hasHistory(id), Creator: id.Creator, Force: a.config.ForceBootstrap,
-		Peers: peersChecksum(a.config.Peers), Directory: id.Directory, BootstrapDirs: id.BootstrapDirs}
+		Peers: peersChecksum(a.config.Peers), Directory: id.Directory, BootstrapDirs: id.BootstrapDirs,
+		Rewrites: true}
 	if !full || !a.running.Load() {
 		return h
 	}
@@ -192,10 +195,14 @@ func (a *admission) dial(address raft.ServerAddress, timeout time.Duration) (net
 
 	conn, response, err := a.exchange(ctx, string(address), request)
 	if err == nil && response.Refusal != "" {
-		_ = conn.Close()
 		err = fmt.Errorf("%s refuses the connection: %s", address, response.Refusal)
+	} else if err == nil {
+		err = a.checkEncoding(response)
 	}
 	if err != nil {
+		if conn != nil {
+			_ = conn.Close()
+		}
 		a.release(nil)
 		return nil, err
 	}

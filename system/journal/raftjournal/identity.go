@@ -316,7 +316,10 @@ func (a *admission) admit(conn net.Conn, peer hello) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 
-	err := a.adopt(peer)
+	err := a.checkEncoding(peer)
+	if err == nil {
+		err = a.adopt(peer)
+	}
 	if err != nil {
 		a.refusal, a.refusedAt = err, a.host.Now()
 		if peer.Cluster.ID == a.id.Cluster.ID && peer.Cluster.Generation > a.id.Cluster.Generation &&

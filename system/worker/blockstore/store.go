@@ -178,7 +178,7 @@ func Open(ctx context.Context, h host.Host, c Config) (*Store, error) {
 
 		s.tiers[i] = t
 		switch err := s.attachTier(t); {
-		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted):
+		case dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.Corrupted), dfs.IsKind(err, dfs.UnsupportedFeature):
 			s.cancel()
 			return nil, err
 		case err != nil:

@@ -316,7 +316,9 @@ func (e *Evaluator) UpdateMount(ctx context.Context, r Request, old, updated *mo
 		if err != nil {
 			return err
 		}
-		if !bytes.Equal(current, old.Encode()) {
+
+		// A converted record has its fields in another order.
+		if m, err := mounttable.Decode(current); err != nil || !bytes.Equal(m.Encode(), old.Encode()) {
 			return dfs.Errorf(dfs.Conflict, "update mount", string(old.Path),
 				"it was changed or removed at the same time: try again")
 		}

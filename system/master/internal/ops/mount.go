@@ -249,7 +249,9 @@ func updateMount(
 			return nil, dfs.Errorf(dfs.KindOf(err), op, string(p), "the mount is unchanged: %v", err)
 		}
 	}
-	if m.HashScope != old.HashScope { // The new server could fill the cache of the old one's files.
+
+	// The new server could fill the cache of the old one's files. Mounts from format 0 share none.
+	if m.HashScope != old.HashScope && old.HashScope != 0 {
 		return nil, dfs.Errorf(dfs.InvalidArgument, op, string(p),
 			"the mount of a commit keeps its server: unmount it, and mount it with the other endpoint")
 	}

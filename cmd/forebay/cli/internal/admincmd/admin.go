@@ -29,7 +29,8 @@ func Command(con *console.Console, conf *settings.Loader, dialer *connection.Dia
 		quorumCommand(con, dialer), checkpointCommand(con, dialer))
 	return cmdline.Group(&cobra.Command{Use: "admin", Short: "Operate a cluster"},
 		reportCommand(con, dialer, h), doctorCommand(con, dialer), backupCommand(con, dialer, h),
-		restoreCommand(con, conf, h), recoverCommand(con, conf, h), heldCommand(con, dialer),
+		restoreCommand(con, conf, h), recoverCommand(con, conf, h), convertCommand(con, h),
+		heldCommand(con, dialer),
 		upgradeCommand(con, dialer), collectCommand(con, conf, dialer, h), cacheAdviceCommand(con, dialer, h),
 		traceCommand(con, dialer, h), waitCommand(con, conf, dialer), journal)
 }

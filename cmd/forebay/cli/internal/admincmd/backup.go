@@ -174,6 +174,7 @@ func syncDir(name string) error {
 
 func restoreCommand(con *console.Console, conf *settings.Loader, h host.Host) *cobra.Command {
 	var set, options []string
+	convert := false
 	cmd := &cobra.Command{
 		Use: "restore FILE|URI", Short: "Initialize a new master on this machine from a backup",
 		Args: cobra.ExactArgs(1),
@@ -197,7 +198,7 @@ Later changes of permissions and revocations of credentials are undone, so repea
 			}
 
 			restore := func(backup io.Reader, size int64) error {
-				return restoreBackup(con, h, backup, size, loaded.Config)
+				return restoreBackup(con, h, backup, size, loaded.Config, convert)
 			}
 			if isURI(args[0]) {
 				return readFromStore(cmd.Context(), h, args[0], options, restore)
@@ -206,6 +207,8 @@ Later changes of permissions and revocations of credentials are undone, so repea
 		},
 	}
 
+	cmd.Flags().BoolVar(&convert, "convert", false,
+		"accept the changes that a backup of an earlier format needs; see 'forebay admin convert'")
 	cmd.Flags().StringArrayVar(&set, "set", nil, "set a configuration `key=value`; may be repeated")
 	cmd.Flags().StringArrayVarP(&options, "option", "O", nil, cmdline.OptionUsage)
 	return cmd
@@ -232,7 +235,9 @@ func readFromFile(file string, use func(io.Reader, int64) error) error {
 
 // restoreBackup restores a backup into the configured journal and metadata directories. If the
 // backup is truncated or fails its checksums, the master refuses to start from those directories.
-func restoreBackup(con *console.Console, h host.Host, backup io.Reader, size int64, cfg *config.Config) error {
+func restoreBackup(
+	con *console.Console, h host.Host, backup io.Reader, size int64, cfg *config.Config, convert bool,
+) error {
 	bar := con.NewProgress("restore")
 	bar.Expect(size)
 	index, err := node.RestoreMaster(h, cfg, bar.Reader(bufio.NewReaderSize(backup, 1<<20)))
@@ -240,10 +245,16 @@ func restoreBackup(con *console.Console, h host.Host, backup io.Reader, size int
 	if err != nil {
 		return err
 	}
+
+	changes, err := node.ConvertRestored(h, &cfg.Master, convert)
+	if err != nil {
+		return err
+	}
 	if con.AsJSON() {
-		return con.PrintJSON(map[string]any{"master": cfg.Master.ID, "index": index})
+		return con.PrintJSON(map[string]any{"master": cfg.Master.ID, "index": index, "changes": changes.Count})
 	}
 
+	printChanges(con, changes)
 	con.Printf("master %s has the state at index %d: start it once all of its peers are restored\n", cfg.Master.ID,
 		index)
 	printUndone(con, "after the backup")

@@ -26,6 +26,7 @@ import (
 	"github.com/moby/sys/mountinfo"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/format"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/statedir"
@@ -114,6 +115,7 @@ type Dir struct {
 	lock     *cacheLock // nil unless this process has claimed the directory
 	inUse    bool       // another process held the lock when the directory was listed
 	lastUsed time.Time
+	format0  bool // Record was converted from format 0, and has not been saved
 }
 
 // Request says for which FUSE mount Claim must find a directory.
@@ -133,6 +135,8 @@ type Request struct {
 	// Principal, if set, asks for a directory that was validated for it. Claim returns NotFound if
 	// there is none.
 	Principal string
+	// Convert converts a StateDir of format 0. If it fails, Claim leaves the directory unchanged.
+	Convert func(stateDir string) error
 }
 
 // Claim locks a directory for a FUSE mount, and creates it if necessary. Only this user can enter
@@ -149,10 +153,15 @@ func Claim(ctx context.Context, h host.Host, r Request) (*Dir, error) {
 	for start := h.Now(); ; {
 		d, err := tryClaim(r, h.Now(), h.Now().Sub(start) < claimWait)
 		switch {
-		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.Conflict):
+		case dfs.IsKind(err, dfs.NotFound), dfs.IsKind(err, dfs.Conflict), dfs.IsKind(err, dfs.UnsupportedFeature):
 			return nil, err
 		case err != nil:
 			return nil, dirError(err, r.Root)
+		case d != nil && d.format0:
+			if err := d.convert(r); err != nil {
+				return nil, err
+			}
+			continue
 		case d != nil:
 			return d, nil
 		}
@@ -274,6 +283,9 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 		d = &Dir{Path: path, Record: Record{SnapshotsOnly: r.Snapshot != ""}}
 	}
 
+	if err := format.Check(disk.Real, d.Path); err != nil {
+		return nil, err
+	}
 	if err := disk.MakePrivateDir(disk.Real, d.Path); err != nil {
 		return nil, err
 	}
@@ -281,8 +293,12 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	if d.lock == nil {
 		return nil, err
 	}
+	if d.format0 { // The conversion can take long, so it must not hold the root's lock.
+		return d, nil
+	}
 
 	statedir.MarkTree(d.Path)
+	format.Mark(disk.Real, d.Path)
 	if r.Resuming { // The record is still right, and the disk may be full.
 		return d, nil
 	}
@@ -474,6 +490,7 @@ func list(root string) (dirs []*Dir) {
 		if json.Unmarshal(text, &d.Record) != nil {
 			d.Record = Record{}
 		}
+		d.readFormat0(text)
 		if info, err := os.Stat(path); err == nil {
 			d.lastUsed = info.ModTime()
 		}
@@ -510,6 +527,10 @@ func Find(root, point string) *Dir {
 // isObsolete reports whether d has been idle for maxIdle, and holds the only copy of no file.
 func (d *Dir) isObsolete(now time.Time) bool {
 	if d.Record.Store == "" || d.Record.MountPoint == "" { // Only a record proves that d is Forebay's.
+		return false
+	}
+
+	if format.Check(disk.Real, d.Path) != nil {
 		return false
 	}
 

@@ -142,6 +142,7 @@ func startStore(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 		}
 	}
 
+	request.Convert = func(stateDir string) error { return node.ConvertPrivateCluster(h, stateDir, cfg.Log) }
 	dir, err := cachedir.Claim(ctx, h, request)
 	if err != nil && outage != nil {
 		return nil, errNotOffline(outage, dfs.DetailOf(err))
