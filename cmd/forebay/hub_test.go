@@ -3,9 +3,12 @@
 package main
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"net/http"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/forebay/forebay/system/host/hosttest"
 	"github.com/forebay/forebay/system/ufs/ufstest/hubfake"
@@ -70,6 +73,40 @@ func TestMountHubRepository(t *testing.T) {
 	m.ok(mount+read, second, "may not be the latest", "new-confignew-weights", "No such file")
 	m.awaitNothingLeft()
 	m.fails("grep -r -e " + hubfake.Token + " -e " + hubfake.Signature + " .cache")
+}
+
+// TestDamagedHubFile checks that wrong bytes fail a read, and stay in no cache, not even the
+// kernel's.
+func TestDamagedHubFile(t *testing.T) {
+	t.Parallel()
+	files := map[string]string{"config": "right", "weights.bin": strings.Repeat("right", 15<<20)}
+	hub := hubfake.Start(t, hubfake.Config{Name: "model"})
+	hub.Push("main", files)
+
+	damage := func(method string, w http.ResponseWriter, r *http.Request) bool {
+		name := map[string]string{"resolve": "config", "signed": "weights.bin"}[method]
+		if name == "" || (method == "resolve" && !strings.HasSuffix(r.URL.Path, name)) {
+			return false
+		}
+
+		http.ServeContent(w, r, "", time.Time{}, strings.NewReader("wrong"+files[name][len("wrong"):]))
+		return true
+	}
+
+	for _, profile := range []string{"general", "dataset"} {
+		m := newMachine(t, root).with("HF_ENDPOINT=" + hub.URL)
+		m.ok("mkdir mnt; forebay mount hf://model@main mnt --background --profile " + profile)
+
+		for name, content := range files {
+			hub.SetHook(damage)
+			m.fails("cat mnt/"+name+" >/dev/null", "Stale file handle")
+
+			hub.SetHook(nil)
+			m.ok("for _ in $(seq 50); do sha256sum mnt/"+name+" && break; sleep 0.1; done",
+				fmt.Sprintf("%x", sha256.Sum256([]byte(content))))
+		}
+		m.ok("umount mnt")
+	}
 }
 
 // TestHubRepositoryInCluster checks that an under-store mount needs server_auth for the servers'

@@ -37,8 +37,23 @@ func (h *Handle) Read(p []byte, offset int64) (int, error) {
 	for round := 1; ; round++ {
 		n, base, err := f.readOnce(p, offset)
 		if !dfs.IsKind(err, dfs.Stale) || base == nil || round == flush.MaxRounds || !f.replaceBase(base) {
+			h.dropPagesIfDamaged(err)
 			return n, err
 		}
+	}
+}
+
+// dropPagesIfDamaged drops the kernel's pages of a file if err may mean that it does not match its
+// hash. Such a file never changes, so there is no other reason for Stale.
+func (h *Handle) dropPagesIfDamaged(err error) {
+	if !dfs.IsKind(err, dfs.Stale) {
+		return
+	}
+
+	f := h.file
+	if s := f.BaseStatus(); s != nil && s.SharedKey.Inode != 0 && s.Snapshot == nil {
+		node := h.Node().ID
+		f.env.Host.Go("drop-damaged-pages", func() { f.env.Kernel.InvalidatePages(node, 0) }) // It waits for this READ.
 	}
 }
 

@@ -14,7 +14,7 @@
 //   - A peer's request never waits for memory or slots that a fetch from a peer holds, so workers
 //     cannot deadlock each other.
 //   - Every read from the under store is checked against the reference's fingerprint, so data of
-//     another version is never returned.
+//     another version is never returned. If that is a hash, so is the content (hashes.go).
 //   - The limits apply to each under store, so that one that hangs does not stop the others. All
 //     stores together use at most twice as much.
 //   - Config.MaxBytes bounds the buffers held for readers. Each fetch goroutine holds one more
@@ -105,6 +105,7 @@ type Fetcher struct {
 	inFlight   map[pageKey]*pageFetch
 	fragments  fragmentCache
 	demands    flow.RecentMap[dfs.FileVersion, *fileDemand]
+	hashChecks flow.RecentMap[dfs.FileVersion, *hashCheck]
 	queues     map[queueKey]*guessQueue
 	holders    []*reader // readers that hold memory
 	waiting    int       // readers that are waiting for memory
@@ -140,6 +141,7 @@ func New(h host.Host, c Config) *Fetcher {
 	f.fragments.limit = c.MaxBytes / 2
 	f.fragments.pages.Limit = maxHistoryEntries
 	f.demands.Limit = maxHistoryEntries
+	f.hashChecks.Limit = maxHashChecks
 	f.ctx, f.cancel = h.WithCancel(context.Background())
 	return f
 }

@@ -343,6 +343,12 @@ func (r *reader) assemblePage(ctx context.Context, offset int64) {
 		copy(page.Bytes()[g.start-start:], data)
 	}
 
+	cached, err := f.checkHash(ctx, r.q.File, r.ref, start, page.Bytes())
+	if err != nil {
+		return
+	}
+	defer cached()
+
 	if f.c.Store.Fill(ctx, r.ref, start, page.Bytes()) {
 		f.mu.Lock()
 		defer f.mu.Unlock()

@@ -137,9 +137,20 @@ func (f *Fetcher) complete(pf *pageFetch, buffer *rpc.PageBuffer, err error) {
 }
 
 // publish passes a page to its waiters and then caches it, so they do not wait for the disk.
-func (f *Fetcher) publish(ctx context.Context, ref *blockstore.Ref, pf *pageFetch, buffer *rpc.PageBuffer) {
+// If the page shows that the file is damaged, its waiters get that error instead.
+func (f *Fetcher) publish(
+	ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, pf *pageFetch, buffer *rpc.PageBuffer,
+) {
+	cached, err := f.checkHash(ctx, m, ref, pf.key.start, buffer.Bytes())
+	if err != nil {
+		buffer.Free()
+		f.complete(pf, nil, f.fetchError(err))
+		return
+	}
+
 	f.complete(pf, buffer, nil)
 	f.c.Store.Fill(ctx, ref, pf.key.start, buffer.Bytes())
+	cached()
 	f.unregister(ref, pf)
 }
 

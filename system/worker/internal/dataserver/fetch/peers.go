@@ -38,7 +38,7 @@ func (f *Fetcher) fetchFromPeers(
 	t := &peers.Transfer{File: m, Ref: ref, Next: run[0].key.start, End: run[len(run)-1].end}
 	t.Deliver = func(page *rpc.PageBuffer, cached bool) error {
 		run[0].cachedByPeer = cached
-		f.publish(ctx, ref, run[0], page)
+		f.publish(ctx, m, ref, run[0], page)
 		run = run[1:]
 		return nil
 	}

@@ -325,7 +325,7 @@ func (r *reader) readUncached(end int64) error {
 		err := r.f.readFull(body, buffer.Bytes(), r.q.File, r.next)
 		if err == nil {
 			r.f.Counters.BytesFetched.Add(int64(len(buffer.Bytes())))
-			err = r.deliverFetched(buffer.Bytes(), buffer, false)
+			err = r.deliverUncached(buffer)
 		}
 
 		buffer.Free()
@@ -334,6 +334,17 @@ func (r *reader) readUncached(end int64) error {
 		}
 	}
 	return nil
+}
+
+// deliverUncached serves bytes from the store that will not be cached.
+func (r *reader) deliverUncached(buffer *rpc.PageBuffer) error {
+	done, err := r.f.checkHash(r.ctx, r.q.File, r.ref, r.next, buffer.Bytes())
+	if err != nil {
+		return err
+	}
+
+	done()
+	return r.deliverFetched(buffer.Bytes(), buffer, false)
 }
 
 // close stops waiting for the remaining fetches and releases the reader's memory. The fetches

@@ -40,7 +40,7 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 			return
 		}
 		f.Counters.BytesFetched.Add(pf.end - pf.key.start)
-		f.publish(ctx, ref, pf, buffer)
+		f.publish(ctx, m, ref, pf, buffer)
 	}
 }
 

@@ -1,0 +1,184 @@
+package fetch
+
+import (
+	"context"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/worker/blockstore"
+)
+
+// A file whose fingerprint is a hash of its content is hashed from its start, as far as its pages
+// have arrived. A page that arrives early is read back from the cache when its turn comes. So every
+// byte is hashed once, in whatever order and ranges the file is fetched.
+//
+// The page that completes the file is neither served nor cached before the verdict, so no reader
+// gets all of a damaged file. Readers may have got its other pages, and must not continue with new
+// ones. So the file's misses keep failing until a reader starts over.
+
+const (
+	// maxHashChecks limits the unfinished checks. A forgotten one starts again from the cache.
+	maxHashChecks = 1 << 15
+	// damageMemory is how long misses fail after a mismatch, if no reader starts over.
+	damageMemory = 5 * time.Minute
+	// retryTime is how long clients repeat a failed read by themselves.
+	retryTime = 2 * time.Second
+)
+
+// hashCheck is the state of one file's check. mu guards the other fields.
+type hashCheck struct {
+	mu       *host.Mutex
+	hash     ufs.ContentCheck
+	next     int64            // the number of bytes that have been hashed
+	arriving map[int64][]byte // pages that may not be cached yet, by offset
+
+	failedAt  time.Time // zero unless the file is damaged
+	restartAt time.Time // from then on, a fetch of the first page begins a new check
+}
+
+// checkHash must be called with each range that has been fetched, before it is served or cached.
+// It returns Stale if the file is damaged. Otherwise the caller must call cached once it has tried
+// to cache data, and must keep data unchanged until then.
+func (f *Fetcher) checkHash(
+	ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, offset int64, data []byte,
+) (cached func(), _ error) {
+	checker := f.contentChecker(ctx, m)
+	if checker == nil {
+		return func() {}, nil
+	}
+
+	if int64(len(data)) == ref.Length {
+		hash := checker.CheckContent(m.Fingerprint, ref.Length)
+		_, _ = hash.Write(data)
+		if !hash.Matches() {
+			return nil, f.errDamaged(m)
+		}
+		return func() {}, nil
+	}
+
+	c := f.hashCheckOf(ref.File)
+	if err := c.mu.Lock(f.ctx); err != nil {
+		return nil, err
+	}
+	defer c.mu.Unlock()
+
+	if c.refuses(offset, f.h.Now()) {
+		return nil, f.errDamaged(m)
+	}
+	if c.hash == nil || offset < c.next { // These bytes replace some that were hashed.
+		c.hash, c.next, c.failedAt = checker.CheckContent(m.Fingerprint, ref.Length), 0, time.Time{}
+	}
+
+	c.arriving[offset] = data
+	f.advance(c, ref)
+	if c.next < ref.Length || c.hash.Matches() {
+		return func() { f.noteCached(c, ref, offset) }, nil
+	}
+
+	c.hash, c.failedAt, c.restartAt = nil, f.h.Now(), f.h.Now()
+	if offset < f.c.MaxRunBytes && offset+int64(len(data)) < ref.Length {
+		// The failed read may be of the start, by a reader that already has the rest.
+		c.restartAt = c.failedAt.Add(retryTime)
+	}
+
+	clear(c.arriving)
+	f.discard(ref)
+	return nil, f.errDamaged(m)
+}
+
+// contentChecker returns nil unless the fingerprint in m is a hash of the content.
+func (f *Fetcher) contentChecker(ctx context.Context, m *proto.FileRef) ufs.ContentChecker {
+	if !ufs.MayBeHash(m.Fingerprint) {
+		return nil
+	}
+
+	store, err := f.c.Mount(ctx, dfs.MountID(m.MountId))
+	if err != nil { // So the bytes have come from another worker.
+		return nil
+	}
+
+	checker, _ := ufs.As[ufs.ContentChecker](store)
+	return checker
+}
+
+func (f *Fetcher) hashCheckOf(file dfs.FileVersion) *hashCheck {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	c := f.hashChecks.Get(file)
+	if c == nil {
+		c = &hashCheck{mu: host.NewMutex(f.h), arriving: map[int64][]byte{}}
+	}
+	f.hashChecks.Put(file, c)
+	return c
+}
+
+// refuses reports whether a range at offset is refused because of an earlier mismatch.
+func (c *hashCheck) refuses(offset int64, now time.Time) bool {
+	startsOver := offset == 0 && !now.Before(c.restartAt)
+	return !c.failedAt.IsZero() && !startsOver && now.Sub(c.failedAt) < damageMemory
+}
+
+// advance hashes the bytes from c.next on that are at hand.
+func (f *Fetcher) advance(c *hashCheck, ref *blockstore.Ref) {
+	for c.next < ref.Length {
+		if data := c.arriving[c.next]; data != nil {
+			_, _ = c.hash.Write(data)
+			c.next += int64(len(data))
+		} else if !f.hashCached(c, ref) {
+			return
+		}
+	}
+}
+
+// hashCached hashes the rest of the page at c.next, and reports whether that is cached.
+func (f *Fetcher) hashCached(c *hashCheck, ref *blockstore.Ref) bool {
+	if !f.c.Store.Has(ref, c.next) {
+		return false
+	}
+
+	_, end := ref.PageSpan(c.next)
+	buffer := rpc.NewPageBuffer(int(end - c.next))
+	defer buffer.Free()
+
+	if _, hit, _ := f.c.Store.Read(f.ctx, ref, c.next, buffer.Bytes()); !hit {
+		return false
+	}
+
+	_, _ = c.hash.Write(buffer.Bytes())
+	c.next = end
+	return true
+}
+
+// noteCached ends a call of checkHash.
+func (f *Fetcher) noteCached(c *hashCheck, ref *blockstore.Ref, offset int64) {
+	_ = c.mu.Lock(context.WithoutCancel(f.ctx)) // Its holder stops reading when f.ctx ends.
+	defer c.mu.Unlock()
+
+	delete(c.arriving, offset)
+	if !c.failedAt.IsZero() { // The page may have been cached after the others were discarded.
+		f.discard(ref)
+	}
+}
+
+// discard drops all that this worker has of a file.
+func (f *Fetcher) discard(ref *blockstore.Ref) {
+	f.c.Store.Free(ref.File.Inode, ref.File.Version)
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for at := int64(0); at < ref.Length; _, at = ref.PageSpan(at) {
+		f.fragments.pages.Delete(pageKey{ref.File, at})
+	}
+}
+
+// errDamaged is Stale, because a client must not continue the read at another worker.
+func (f *Fetcher) errDamaged(m *proto.FileRef) error {
+	f.Counters.StaleReads.Add(1)
+	return dfs.Errorf(dfs.Stale, "fetch", m.UfsPath, "the bytes from the under store do not match the file's hash, "+
+		"so discard what you have read of it: check the endpoint and any proxy, and read it again from its start")
+}

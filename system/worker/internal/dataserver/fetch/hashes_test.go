@@ -1,0 +1,96 @@
+package fetch_test
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"hash"
+	"io"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/ufstest"
+	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
+)
+
+// hashingStore gives every file the fingerprint sum.
+type hashingStore struct {
+	ufs.Store
+	sum string
+}
+
+type hashedReader struct {
+	io.ReadCloser
+	sum string
+}
+
+func (r hashedReader) Fingerprint() string { return r.sum }
+
+func (s *hashingStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	body, err := s.Store.Open(ctx, path, offset, length)
+	return hashedReader{body, s.sum}, err
+}
+
+type sumCheck struct {
+	hash.Hash
+	sum string
+}
+
+func (c sumCheck) Matches() bool { return hex.EncodeToString(c.Sum(nil)) == c.sum }
+
+func (*hashingStore) CheckContent(sum string, _ int64) ufs.ContentCheck {
+	return sumCheck{sha256.New(), sum}
+}
+
+func TestDamagedFileFailsAndIsDropped(t *testing.T) {
+	for name, pages := range map[string][]int64{
+		"one page": {0}, "in order": {0, 1, 2, 3, 4, 5}, "backward": {5, 4, 3, 2, 1, 0}, "shuffled": {4, 0, 5, 1, 3, 2},
+	} {
+		testenv.RunVirtual(t, name, func(t *testing.T) { testDamagedFile(t, pages) })
+	}
+}
+
+func testDamagedFile(t *testing.T, pages []int64) {
+	store := new(hashingStore)
+	f := setup(t, int64(len(pages))*mib-1, func(c *fetch.Config, _ *blockstore.Config) {
+		c.Mount = func(context.Context, dfs.MountID) (ufs.Store, error) { return store, nil }
+	})
+
+	sum := sha256.Sum256(f.content)
+	store.Store, store.sum = f.ufs, hex.EncodeToString(sum[:])
+	f.ref.Fingerprint = store.sum
+	read := func(page int64) error {
+		defer time.Sleep(time.Millisecond) // The page is cached after it is served.
+		return f.fetcher.Read(t.Context(), fetch.Request{File: f.ref, Offset: page * mib, Length: mib},
+			func(fetch.Piece) error { return nil })
+	}
+
+	damaged := slices.Clone(f.content)
+	damaged[pages[0]*mib]++
+	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, damaged)
+
+	last := pages[len(pages)-1]
+	for _, page := range append(pages, last) { // The last read is a client's retry.
+		if err := read(page); dfs.IsKind(err, dfs.Stale) != (page == last) {
+			t.Fatalf("reading page %d: %v", page, err)
+		}
+	}
+
+	ref, _ := fetch.Ref(f.ref)
+	if slices.ContainsFunc(pages, func(page int64) bool { return f.store.Has(ref, page*mib) }) {
+		t.Error("a page of the damaged file is still cached")
+	}
+
+	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, f.content)
+	time.Sleep(3 * time.Second)
+	for _, page := range append([]int64{0}, pages...) {
+		if err := read(page); err != nil {
+			t.Fatalf("reading page %d of the repaired file: %v", page, err)
+		}
+	}
+}
