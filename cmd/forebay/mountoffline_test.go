@@ -188,7 +188,8 @@ func TestMountStoreMistypedPrefix(t *testing.T) {
 	m.ok(mount+" --read-only; cat mnt/file; umount mnt", "x")
 }
 
-// TestRootStoreEndpoint checks that a master's root store is at the endpoint of its environment.
+// TestRootStoreEndpoint checks that a master's root store is at the endpoint of its environment,
+// and starts private.
 func TestRootStoreEndpoint(t *testing.T) {
 	t.Parallel()
 	b := newBucket(t, "file", "from the bucket")
@@ -200,6 +201,8 @@ func TestRootStoreEndpoint(t *testing.T) {
 		"--set master.address=127.0.0.1:%d --set master.journal.address=127.0.0.1:%d --set master.http.address= "+
 		"--set master.journal.dir=$PWD/journal --set master.metadata.dir=$PWD/metadata", port, port+1), "")
 	m.ok("until forebay fs ls /file; do sleep 0.2; done; forebay fs mounts --json", b.endpoint)
+	m.fails("forebay --user nobody fs ls /", "private until it is given modes")
+	m.ok("forebay fs chmod 755 /; forebay --user nobody fs ls /file")
 }
 
 // TestUnmountReportsOtherCache checks that pending files in a second cache of the store are not

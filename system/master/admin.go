@@ -165,7 +165,7 @@ func (m *Master) Backup(req *proto.BackupRequest, stream proto.Admin_BackupServe
 			"this master's journal is in memory and cannot be backed up"))
 	}
 
-	// The store's files may still have secrets that were replaced, or stored before there was a key.
+	// The store's files may have secrets that were replaced, or stored before there was a key.
 	if err := inodestore.Scrub(ctx, m.state.Store(), inodestore.TableMount, inodestore.TableGateway); err != nil {
 		return rpc.ToStatus(dfs.Wrap(err, op, m.cfg.ID))
 	}

@@ -190,15 +190,15 @@ func allowedStores(cfg *config.Config) drivers.AllowList {
 }
 
 // rootOptions returns the options of the root under store. It cannot be given credentials, so
-// configuring it implies the use of the servers' own. It also implies modes, because a private root
-// would close all other mounts too. The endpoint that belongs to the master's credentials becomes
-// an option, so that all servers use it.
+// configuring it implies the use of the servers' own. Like any store with credentials, it then
+// starts private. The endpoint that belongs to the master's credentials becomes an option, so that
+// all servers use it.
 func rootOptions(uri string) map[string]string {
 	if !drivers.UsesServerCredentials(uri, nil) {
 		return nil
 	}
 
-	options := map[string]string{ufs.OptionServerAuth: "true", ufs.OptionFileMode: "644"}
+	options := map[string]string{ufs.OptionServerAuth: "true"}
 	if scheme, _, _ := ufs.SplitURI(uri); scheme == "s3" {
 		_ = s3.AddUserEndpoint(context.Background(), options) // Opening the store reports a bad configuration.
 	}

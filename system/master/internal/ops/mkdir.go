@@ -61,7 +61,9 @@ func (c *call) newAttributes(r *namespace.Request, p dfs.Path, mode uint32) ufs.
 }
 
 // makeMissingParents creates the ancestors of p that do not exist, one mutation each, as r's user.
-func makeMissingParents(ctx context.Context, c *call, r namespace.Request, p dfs.Path, o namespace.ParentOptions) error {
+func makeMissingParents(
+	ctx context.Context, c *call, r namespace.Request, p dfs.Path, o namespace.ParentOptions,
+) error {
 	_, deepest, missing, err := c.State.Peek(p)
 	if err != nil || missing <= 1 {
 		return nil // The caller's evaluation reports the error.
