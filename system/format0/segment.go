@@ -31,6 +31,22 @@ const (
 	maxIndexBytes    = 1 << 30
 )
 
+func parseIndexName(name string) (sequence uint64, salt uint32, ok bool) {
+	_, err := fmt.Sscanf(name, segmentNameFormat, &sequence, &salt)
+	return sequence, salt, err == nil && strings.HasSuffix(name, indexSuffix)
+}
+
+// hasOldSegment examines the oldest segment.
+func hasOldSegment(fs vfs.FS, dir string) bool {
+	names, _ := listIfExists(fs, dir)
+	for _, name := range names {
+		if _, salt, ok := parseIndexName(name); ok {
+			return len(readIndex(fs, fs.PathJoin(dir, strings.TrimSuffix(name, indexSuffix)), salt).entries) > 0
+		}
+	}
+	return false
+}
+
 // convertSegments replaces each segment of format 0 with one that has another salt.
 func convertSegments(fs vfs.FS, dir string) error {
 	names, err := listIfExists(fs, dir)
@@ -39,10 +55,8 @@ func convertSegments(fs vfs.FS, dir string) error {
 	}
 
 	for _, name := range names {
-		var sequence uint64
-		var salt uint32
-		_, err := fmt.Sscanf(name, segmentNameFormat, &sequence, &salt)
-		if err != nil || !strings.HasSuffix(name, indexSuffix) {
+		sequence, salt, ok := parseIndexName(name)
+		if !ok {
 			continue
 		}
 

@@ -1,6 +1,7 @@
 package format0
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -41,6 +42,26 @@ var (
 	oldMetaName = regexp.MustCompile(`^[0-9a-f]{16}-[0-9a-f]{8}\.meta$`)
 )
 
+// fenceName is a file that makes a worker of format 0 refuse the tier, because it looks like an
+// unknown subdirectory. That worker would otherwise remove the converted files as damaged.
+const fenceName = "00ff"
+
+func subdirPath(fs vfs.FS, dir string, i int) string { return fs.PathJoin(dir, fmt.Sprintf("%02x", i)) }
+
+// TierHasFormat0 reports whether ConvertTier would find files to convert. It changes nothing.
+func TierHasFormat0(fs vfs.FS, dir string) bool {
+	if format.IsMarked(fs, dir) {
+		return false
+	}
+
+	for i := range tierSubdirs {
+		if names, _ := fs.List(subdirPath(fs, dir, i)); slices.ContainsFunc(names, oldMetaName.MatchString) {
+			return true
+		}
+	}
+	return hasOldSegment(fs, fs.PathJoin(dir, segmentDir))
+}
+
 // ConvertTier converts the files of format 0 in a tier's directory, which the caller has locked,
 // and marks it. It returns UnsupportedFeature, and changes nothing, if any has an unknown format.
 func ConvertTier(fs vfs.FS, dir string) error {
@@ -48,24 +69,39 @@ func ConvertTier(fs vfs.FS, dir string) error {
 		return err
 	}
 
-	for _, step := range []func(vfs.FS, string, []string) error{checkMagics, convertPairs} {
-		for i := range tierSubdirs {
-			subdir := fs.PathJoin(dir, fmt.Sprintf("%02x", i))
-			names, err := listIfExists(fs, subdir)
-			if err == nil {
-				err = step(fs, subdir, names)
-			}
-			if err != nil {
-				return err
-			}
+	if err := eachSubdir(fs, dir, checkMagics); err != nil {
+		return err
+	}
+
+	if TierHasFormat0(fs, dir) {
+		err := writeFile(fs, fs.PathJoin(dir, fenceName), func(*bufio.Writer) error { return nil })
+		if err := errors.Join(err, disk.SyncDir(fs, dir)); err != nil {
+			return err
 		}
 	}
 
+	if err := eachSubdir(fs, dir, convertPairs); err != nil {
+		return err
+	}
 	if err := convertSegments(fs, fs.PathJoin(dir, segmentDir)); err != nil {
 		return err
 	}
 
 	format.Mark(fs, dir)
+	return nil
+}
+
+func eachSubdir(fs vfs.FS, dir string, visit func(fs vfs.FS, subdir string, names []string) error) error {
+	for i := range tierSubdirs {
+		subdir := subdirPath(fs, dir, i)
+		names, err := listIfExists(fs, subdir)
+		if err == nil {
+			err = visit(fs, subdir, names)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

@@ -1,15 +1,20 @@
 package node
 
 import (
+	"context"
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/config"
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/format"
 	"github.com/forebay/forebay/system/format0"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
+	"github.com/forebay/forebay/system/host/sockets"
 )
 
 // The master's directories in a private cluster.
@@ -56,4 +61,34 @@ func checkWorkerFormat(h host.Host, c *config.Worker) error {
 		dirs = append(dirs, t.Dir)
 	}
 	return format.Check(disk.Of(h), dirs...)
+}
+
+// Limits of awaitConvertedMaster.
+const (
+	masterWait         = 10 * time.Minute
+	masterDialTimeout  = 2 * time.Second
+	masterDialInterval = 200 * time.Millisecond
+)
+
+// awaitConvertedMaster waits until a master listens or ctx ends, if the worker has a tier of format
+// 0. A master that refuses its state never listens, and the earlier build then needs those tiers.
+func awaitConvertedMaster(ctx context.Context, h host.Host, c *config.Worker, log *slog.Logger) error {
+	if !slices.ContainsFunc(c.Tiers, func(t config.Tier) bool { return format0.TierHasFormat0(disk.Of(h), t.Dir) }) {
+		return nil
+	}
+
+	log.Info("waiting for a master before converting the tiers from format 0", "masters", c.Masters)
+	for start := h.Now(); h.Now().Sub(start) < masterWait; {
+		for _, address := range c.Masters {
+			if conn, err := sockets.DialTimeout(ctx, address, masterDialTimeout); err == nil {
+				return conn.Close()
+			}
+		}
+
+		if h.Sleep(ctx, masterDialInterval) != nil {
+			return nil
+		}
+	}
+	return dfs.Errorf(dfs.Unavailable, "start worker", c.Dir,
+		"its tiers have format 0, and are converted only after the masters: start those, or see their logs")
 }

@@ -133,12 +133,13 @@ func StartCluster(h host.Host, cfg UpConfig) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	format.Mark(disk.Of(h), dir)
 
 	c := &Cluster{Dir: dir, h: h, layout: l, noPacking: cfg.NoPacking, exported: cfg.Exported}
 	if err := c.start(cfg.Log); err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
+
+	format.Mark(disk.Of(h), dir)
 	return c, nil
 }
 

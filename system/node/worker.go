@@ -50,6 +50,10 @@ type Worker struct {
 // RunWorker runs a worker until ctx is canceled. It then waits for the writes in progress, for up
 // to worker.drain.timeout, and stops the worker within stopTimeout.
 func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
+	if err := awaitConvertedMaster(ctx, h, &cfg.Worker, log); err != nil || ctx.Err() != nil {
+		return err
+	}
+
 	return run(ctx, h, log, "worker", func() (stoppable, error) {
 		w, err := StartWorker(h, cfg, log, drivers.Drivers{})
 		if err != nil {

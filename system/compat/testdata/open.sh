@@ -21,8 +21,21 @@ expect_refusal() {
 	diff <(echo "$before") <(contents $dirs)
 }
 
+# As long as the master refuses, the earlier build may need the worker's directory.
+expect_worker_waits() {
+	local before
+	before=$(contents worker)
+	forebay worker 2>waiting &
+	await grep 'waiting for a master' waiting
+	kill $!
+	wait $!
+	rm waiting
+	diff <(echo "$before") <(contents worker)
+}
+
 accept_changes() {
 	if is_format0; then
+		expect_worker_waits
 		expect_refusal '"/scratch/hard" is a hard link to "/scratch/cached"' forebay master
 		grep -F '"/s3/data/uncached" has a TTL' refusal
 		forebay admin convert journal metadata

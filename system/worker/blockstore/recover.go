@@ -36,7 +36,7 @@ func (s *Store) recoverTier(ctx context.Context, tierIndex int) error {
 	}
 
 	for _, sub := range subs {
-		if number, err := strconv.ParseUint(sub, 16, 8); err == nil && number >= numSubdirs {
+		if number, err := strconv.ParseUint(sub, 16, 8); err == nil && len(sub) == 2 && number >= numSubdirs {
 			return dfs.Errorf(dfs.Conflict, "recover", t.Dir(), "the subdirectory %s is of an unknown layout: persist "+
 				"all files with the build that wrote it, and empty the directory", sub)
 		}
