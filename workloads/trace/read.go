@@ -394,7 +394,7 @@ func parseBytes(name, text string) (int64, error) {
 		return Unknown, nil
 	}
 
-	n, err := strconv.ParseInt(text, 10, 64)
+	n, err := strconv.ParseInt(strings.TrimSuffix(text, ".0"), 10, 64) // pandas writes that in a column with gaps.
 	if err != nil || n < 0 || n > maxObjectBytes {
 		return 0, fmt.Errorf("%s is %.40q: want 0 to %d bytes", name, text, int64(maxObjectBytes))
 	}

@@ -169,6 +169,7 @@ var validTraces = []struct{ text, columns, want string }{
 	{"#a\n# about\nb\n#a", "", "0s GET read #a 0+1/1; 0s GET read b 0+1/1; 0s GET read #a 0+1/1"},
 	{"\"Key\"\t\"Size (bytes)\"\n\"a\"\t5", "", "0s GET read a 0+5/5"},
 	{"\xff\xfek\x00e\x00y\x00\r\x00\n\x00a\x00", "", "0s GET read a 0+1/1"},
+	{"key,size\na,5.0", "", "0s GET read a 0+5/5"},
 	{"1  k 5", "key=2,size=3", "0s GET read k 0+5/5"},
 	{"a\na", "", "0s GET read a 0+1/1; 0s GET read a 0+1/1"},
 	{forebayHeader + "\n0,list,/,,\n0,append,/a,,2\n1,read,a,4,5", "",
