@@ -384,6 +384,12 @@ public final class ForebayFileSystem extends FileSystem {
     Errors.run(path, () -> client.setOwner(countWrite(path), owner, group));
   }
 
+  /** Reports that the replication was not set. The inherited method does nothing, and returns true. */
+  @Override
+  public boolean setReplication(Path path, short replication) {
+    return false;
+  }
+
   /** Sets the modification time, unless it is -1. Access times cannot be set. */
   @Override
   public void setTimes(Path path, long modified, long accessed) throws IOException {

@@ -290,6 +290,14 @@ public class ClusterTest {
   }
 
   @Test
+  public void setsNoReplication() throws IOException {
+    FileSystem fs = fileSystem();
+    Path path = new Path(home, "file");
+    write(fs.create(path), "x".getBytes());
+    assertFalse(fs.setReplication(path, (short) 2));
+  }
+
+  @Test
   public void keepsTheTrashInTheMount() throws IOException {
     FileSystem fs = fileSystem();
     fs.getConf().set("fs.trash.interval", "60");
