@@ -200,6 +200,12 @@ func (s *FileStatus) OpenInStore() bool {
 // such as its ETag. A writer sets them together with the content, and every new version drops them.
 const ContentXattrPrefix = "forebay.content."
 
+// RewrittenXattr tells apart the versions of a file that have one fingerprint, because another
+// program may have rewritten it in place. The first of them lacks it.
+//
+// Unstable: for Forebay's own packages.
+const RewrittenXattr = ContentXattrPrefix + "rewritten"
+
 // CopiedXattr holds a CopyMark on the files that a copy job has written.
 const CopiedXattr = "forebay.copied"
 
@@ -208,8 +214,8 @@ const CopiedXattr = "forebay.copied"
 // its under-store fingerprint, which is the same in every cluster, or by inode and version if there
 // is no fingerprint.
 func CopyMark(source *FileStatus, version uint64) string {
-	content := source.Fingerprint
-	if source.Persist != Persisted || content == "" {
+	content := source.Fingerprint + string(source.Xattr[RewrittenXattr])
+	if source.Persist != Persisted || source.Fingerprint == "" {
 		content = source.File().String()
 	}
 	return fmt.Sprintf("%d %d %s", version, source.Length, content)

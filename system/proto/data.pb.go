@@ -2291,6 +2291,7 @@ type StoredObject struct {
 	Mode          uint32 `protobuf:"varint,2,opt,name=mode,proto3" json:"mode,omitempty"`
 	Owner         string `protobuf:"bytes,3,opt,name=owner,proto3" json:"owner,omitempty"`
 	Group         string `protobuf:"bytes,4,opt,name=group,proto3" json:"group,omitempty"`
+	ChangeStamp   uint32 `protobuf:"varint,5,opt,name=change_stamp,json=changeStamp,proto3" json:"change_stamp,omitempty"` // see ufs.Entry
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2351,6 +2352,13 @@ func (x *StoredObject) GetGroup() string {
 		return x.Group
 	}
 	return ""
+}
+
+func (x *StoredObject) GetChangeStamp() uint32 {
+	if x != nil {
+		return x.ChangeStamp
+	}
+	return 0
 }
 
 type FindBlocksRequest struct {
@@ -4121,12 +4129,13 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\vfingerprint\x18\x03 \x01(\tR\vfingerprint\x12'\n" +
 	"\x05error\x18\x04 \x01(\v2\x11.forebay.v1.ErrorR\x05error\x12'\n" +
 	"\x0fmaybe_committed\x18\x05 \x01(\bR\x0emaybeCommitted\x12\x18\n" +
-	"\arunning\x18\x06 \x01(\bR\arunning\"p\n" +
+	"\arunning\x18\x06 \x01(\bR\arunning\"\x93\x01\n" +
 	"\fStoredObject\x12 \n" +
 	"\vfingerprint\x18\x01 \x01(\tR\vfingerprint\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
 	"\x05owner\x18\x03 \x01(\tR\x05owner\x12\x14\n" +
-	"\x05group\x18\x04 \x01(\tR\x05group\"\xb1\x01\n" +
+	"\x05group\x18\x04 \x01(\tR\x05group\x12!\n" +
+	"\fchange_stamp\x18\x05 \x01(\rR\vchangeStamp\"\xb1\x01\n" +
 	"\x11FindBlocksRequest\x128\n" +
 	"\x05files\x18\x01 \x03(\v2\".forebay.v1.FindBlocksRequest.FileR\x05files\x1ab\n" +
 	"\x04File\x12\x14\n" +

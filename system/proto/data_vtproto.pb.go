@@ -2038,6 +2038,11 @@ func (m *StoredObject) MarshalToSizedBufferVT(dAtA []byte) (int, error) {
 		i -= len(m.unknownFields)
 		copy(dAtA[i:], m.unknownFields)
 	}
+	if m.ChangeStamp != 0 {
+		i = protohelpers.EncodeVarint(dAtA, i, uint64(m.ChangeStamp))
+		i--
+		dAtA[i] = 0x28
+	}
 	if len(m.Group) > 0 {
 		i -= len(m.Group)
 		copy(dAtA[i:], m.Group)
@@ -4343,6 +4348,9 @@ func (m *StoredObject) SizeVT() (n int) {
 	l = len(m.Group)
 	if l > 0 {
 		n += 1 + l + protohelpers.SizeOfVarint(uint64(l))
+	}
+	if m.ChangeStamp != 0 {
+		n += 1 + protohelpers.SizeOfVarint(uint64(m.ChangeStamp))
 	}
 	n += len(m.unknownFields)
 	return n
@@ -9924,6 +9932,25 @@ func (m *StoredObject) UnmarshalVT(dAtA []byte) error {
 			}
 			m.Group = string(dAtA[iNdEx:postIndex])
 			iNdEx = postIndex
+		case 5:
+			if wireType != 0 {
+				return fmt.Errorf("proto: wrong wireType = %d for field ChangeStamp", wireType)
+			}
+			m.ChangeStamp = 0
+			for shift := uint(0); ; shift += 7 {
+				if shift >= 64 {
+					return protohelpers.ErrIntOverflow
+				}
+				if iNdEx >= l {
+					return io.ErrUnexpectedEOF
+				}
+				b := dAtA[iNdEx]
+				iNdEx++
+				m.ChangeStamp |= uint32(b&0x7F) << shift
+				if b < 0x80 {
+					break
+				}
+			}
 		default:
 			iNdEx = preIndex
 			number, _, skippy := protowire.ConsumeField(dAtA[iNdEx:])

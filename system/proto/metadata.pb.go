@@ -906,6 +906,7 @@ type Operation struct {
 	//	*Operation_RouteRead
 	//	*Operation_RouteWrite
 	//	*Operation_ListShares
+	//	*Operation_CloseSession
 	//	*Operation_CreateFile
 	//	*Operation_CompleteFile
 	//	*Operation_MakeDirectory
@@ -924,6 +925,7 @@ type Operation struct {
 	//	*Operation_SetQuota
 	//	*Operation_PutRecord
 	//	*Operation_SetShare
+	//	*Operation_CheckOverwrite
 	//	*Operation_LoadProperties
 	//	*Operation_SetTags
 	//	*Operation_CreateCredential
@@ -1136,6 +1138,15 @@ func (x *Operation) GetListShares() *ListShares {
 	return nil
 }
 
+func (x *Operation) GetCloseSession() *CloseSession {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_CloseSession); ok {
+			return x.CloseSession
+		}
+	}
+	return nil
+}
+
 func (x *Operation) GetCreateFile() *CreateFile {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_CreateFile); ok {
@@ -1293,6 +1304,15 @@ func (x *Operation) GetSetShare() *SetShare {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_SetShare); ok {
 			return x.SetShare
+		}
+	}
+	return nil
+}
+
+func (x *Operation) GetCheckOverwrite() *CheckOverwrite {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_CheckOverwrite); ok {
+			return x.CheckOverwrite
 		}
 	}
 	return nil
@@ -1474,6 +1494,10 @@ type Operation_ListShares struct {
 	ListShares *ListShares `protobuf:"bytes,25,opt,name=list_shares,json=listShares,proto3,oneof"`
 }
 
+type Operation_CloseSession struct {
+	CloseSession *CloseSession `protobuf:"bytes,26,opt,name=close_session,json=closeSession,proto3,oneof"`
+}
+
 type Operation_CreateFile struct {
 	CreateFile *CreateFile `protobuf:"bytes,30,opt,name=create_file,json=createFile,proto3,oneof"`
 }
@@ -1544,6 +1568,10 @@ type Operation_PutRecord struct {
 
 type Operation_SetShare struct {
 	SetShare *SetShare `protobuf:"bytes,48,opt,name=set_share,json=setShare,proto3,oneof"`
+}
+
+type Operation_CheckOverwrite struct {
+	CheckOverwrite *CheckOverwrite `protobuf:"bytes,49,opt,name=check_overwrite,json=checkOverwrite,proto3,oneof"`
 }
 
 type Operation_LoadProperties struct {
@@ -1626,6 +1654,8 @@ func (*Operation_RouteWrite) isOperation_Kind() {}
 
 func (*Operation_ListShares) isOperation_Kind() {}
 
+func (*Operation_CloseSession) isOperation_Kind() {}
+
 func (*Operation_CreateFile) isOperation_Kind() {}
 
 func (*Operation_CompleteFile) isOperation_Kind() {}
@@ -1661,6 +1691,8 @@ func (*Operation_SetQuota) isOperation_Kind() {}
 func (*Operation_PutRecord) isOperation_Kind() {}
 
 func (*Operation_SetShare) isOperation_Kind() {}
+
+func (*Operation_CheckOverwrite) isOperation_Kind() {}
 
 func (*Operation_LoadProperties) isOperation_Kind() {}
 
@@ -4894,6 +4926,90 @@ func (*KeepAlive) Descriptor() ([]byte, []int) {
 	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{50}
 }
 
+// CloseSession ends the batch's session as if it had expired. A FUSE mount sends it for a
+// predecessor that has died.
+type CloseSession struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CloseSession) Reset() {
+	*x = CloseSession{}
+	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CloseSession) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CloseSession) ProtoMessage() {}
+
+func (x *CloseSession) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CloseSession.ProtoReflect.Descriptor instead.
+func (*CloseSession) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{51}
+}
+
+// CheckOverwrite fails with INCOMPLETE if another program has the file open for writing in its under
+// store, so that a commit would be refused.
+type CheckOverwrite struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckOverwrite) Reset() {
+	*x = CheckOverwrite{}
+	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckOverwrite) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckOverwrite) ProtoMessage() {}
+
+func (x *CheckOverwrite) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckOverwrite.ProtoReflect.Descriptor instead.
+func (*CheckOverwrite) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *CheckOverwrite) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
 // CreateFile creates a file, or starts a new version of one. CompleteFile or AbandonFile ends the
 // write.
 type CreateFile struct {
@@ -4919,7 +5035,10 @@ type CreateFile struct {
 	Atomic bool `protobuf:"varint,18,opt,name=atomic,proto3" json:"atomic,omitempty"`
 	// Show the new file as empty while its content is being written. It stays so, in the namespace
 	// only, if the write is abandoned. Another write takes over even with no_takeover.
-	Readable        bool `protobuf:"varint,20,opt,name=readable,proto3" json:"readable,omitempty"`
+	Readable bool `protobuf:"varint,20,opt,name=readable,proto3" json:"readable,omitempty"`
+	// If the session ends while this write is open, and the file has never had content, remove the
+	// file. Only the creator of a readable file sets it.
+	Provisional     bool `protobuf:"varint,23,opt,name=provisional,proto3" json:"provisional,omitempty"`
 	ImplicitParents bool `protobuf:"varint,19,opt,name=implicit_parents,json=implicitParents,proto3" json:"implicit_parents,omitempty"` // the parents that recursive creates may be pruned; see Remove.prune
 	// These bits are cleared in the modes of missing parents, and in mode unless exact_mode is set.
 	// As in POSIX, a default ACL replaces the umask.
@@ -4931,7 +5050,7 @@ type CreateFile struct {
 
 func (x *CreateFile) Reset() {
 	*x = CreateFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5062,7 @@ func (x *CreateFile) String() string {
 func (*CreateFile) ProtoMessage() {}
 
 func (x *CreateFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[51]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5075,7 @@ func (x *CreateFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateFile.ProtoReflect.Descriptor instead.
 func (*CreateFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{51}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CreateFile) GetPath() string {
@@ -5078,6 +5197,13 @@ func (x *CreateFile) GetReadable() bool {
 	return false
 }
 
+func (x *CreateFile) GetProvisional() bool {
+	if x != nil {
+		return x.Provisional
+	}
+	return false
+}
+
 func (x *CreateFile) GetImplicitParents() bool {
 	if x != nil {
 		return x.ImplicitParents
@@ -5128,7 +5254,7 @@ type CompleteFile struct {
 
 func (x *CompleteFile) Reset() {
 	*x = CompleteFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5140,7 +5266,7 @@ func (x *CompleteFile) String() string {
 func (*CompleteFile) ProtoMessage() {}
 
 func (x *CompleteFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[52]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5153,7 +5279,7 @@ func (x *CompleteFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteFile.ProtoReflect.Descriptor instead.
 func (*CompleteFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{52}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CompleteFile) GetInode() uint64 {
@@ -5259,7 +5385,7 @@ type AbandonFile struct {
 
 func (x *AbandonFile) Reset() {
 	*x = AbandonFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5271,7 +5397,7 @@ func (x *AbandonFile) String() string {
 func (*AbandonFile) ProtoMessage() {}
 
 func (x *AbandonFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[53]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5284,7 +5410,7 @@ func (x *AbandonFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AbandonFile.ProtoReflect.Descriptor instead.
 func (*AbandonFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{53}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AbandonFile) GetInode() uint64 {
@@ -5324,7 +5450,7 @@ type MakeDirectory struct {
 
 func (x *MakeDirectory) Reset() {
 	*x = MakeDirectory{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5336,7 +5462,7 @@ func (x *MakeDirectory) String() string {
 func (*MakeDirectory) ProtoMessage() {}
 
 func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[54]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5349,7 +5475,7 @@ func (x *MakeDirectory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MakeDirectory.ProtoReflect.Descriptor instead.
 func (*MakeDirectory) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{54}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *MakeDirectory) GetPath() string {
@@ -5416,7 +5542,7 @@ type Rename struct {
 
 func (x *Rename) Reset() {
 	*x = Rename{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5428,7 +5554,7 @@ func (x *Rename) String() string {
 func (*Rename) ProtoMessage() {}
 
 func (x *Rename) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[55]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5441,7 +5567,7 @@ func (x *Rename) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rename.ProtoReflect.Descriptor instead.
 func (*Rename) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{55}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Rename) GetSource() string {
@@ -5517,7 +5643,7 @@ type Remove struct {
 
 func (x *Remove) Reset() {
 	*x = Remove{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5529,7 +5655,7 @@ func (x *Remove) String() string {
 func (*Remove) ProtoMessage() {}
 
 func (x *Remove) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[56]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5542,7 +5668,7 @@ func (x *Remove) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Remove.ProtoReflect.Descriptor instead.
 func (*Remove) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{56}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Remove) GetPath() string {
@@ -5638,7 +5764,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5650,7 +5776,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[57]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5663,7 +5789,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{57}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -5765,7 +5891,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5777,7 +5903,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[58]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5790,7 +5916,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{58}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -5863,7 +5989,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5875,7 +6001,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5888,7 +6014,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -5944,7 +6070,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5956,7 +6082,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5969,7 +6095,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetTags) GetPath() string {
@@ -6000,7 +6126,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6012,7 +6138,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6025,7 +6151,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -6083,7 +6209,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6095,7 +6221,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6108,7 +6234,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -6156,7 +6282,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6168,7 +6294,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6181,7 +6307,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -6236,7 +6362,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6248,7 +6374,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6261,7 +6387,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -6317,7 +6443,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6329,7 +6455,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6342,7 +6468,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Free) GetPath() string {
@@ -6369,7 +6495,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6381,7 +6507,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6394,7 +6520,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Persist) GetPath() string {
@@ -6420,7 +6546,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6432,7 +6558,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6445,7 +6571,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Load) GetPath() string {
@@ -6519,7 +6645,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6531,7 +6657,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6544,7 +6670,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *LockFile) GetPath() string {
@@ -6618,7 +6744,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6630,7 +6756,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6643,7 +6769,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -6697,7 +6823,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6709,7 +6835,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6722,7 +6848,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{70}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -6745,7 +6871,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6757,7 +6883,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6770,7 +6896,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{71}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -6804,7 +6930,7 @@ type SnapshotFiles_Chunk struct {
 
 func (x *SnapshotFiles_Chunk) Reset() {
 	*x = SnapshotFiles_Chunk{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6816,7 +6942,7 @@ func (x *SnapshotFiles_Chunk) String() string {
 func (*SnapshotFiles_Chunk) ProtoMessage() {}
 
 func (x *SnapshotFiles_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6913,7 +7039,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
 	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\x120\n" +
-	"\amasters\x18\b \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\xf8\x15\n" +
+	"\amasters\x18\b \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\x80\x17\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x126\n" +
@@ -6943,7 +7069,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vroute_write\x18\x18 \x01(\v2\x16.forebay.v1.RouteWriteH\x00R\n" +
 	"routeWrite\x129\n" +
 	"\vlist_shares\x18\x19 \x01(\v2\x16.forebay.v1.ListSharesH\x00R\n" +
-	"listShares\x129\n" +
+	"listShares\x12?\n" +
+	"\rclose_session\x18\x1a \x01(\v2\x18.forebay.v1.CloseSessionH\x00R\fcloseSession\x129\n" +
 	"\vcreate_file\x18\x1e \x01(\v2\x16.forebay.v1.CreateFileH\x00R\n" +
 	"createFile\x12?\n" +
 	"\rcomplete_file\x18\x1f \x01(\v2\x18.forebay.v1.CompleteFileH\x00R\fcompleteFile\x12B\n" +
@@ -6964,6 +7091,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\n" +
 	"put_record\x18/ \x01(\v2\x15.forebay.v1.PutRecordH\x00R\tputRecord\x123\n" +
 	"\tset_share\x180 \x01(\v2\x14.forebay.v1.SetShareH\x00R\bsetShare\x12E\n" +
+	"\x0fcheck_overwrite\x181 \x01(\v2\x1a.forebay.v1.CheckOverwriteH\x00R\x0echeckOverwrite\x12E\n" +
 	"\x0fload_properties\x18< \x01(\v2\x1a.forebay.v1.LoadPropertiesH\x00R\x0eloadProperties\x120\n" +
 	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTags\x12K\n" +
 	"\x11create_credential\x18F \x01(\v2\x1c.forebay.v1.CreateCredentialH\x00R\x10createCredential\x12K\n" +
@@ -7264,7 +7392,10 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vOpenSession\x12\x16\n" +
 	"\x06client\x18\x01 \x01(\tR\x06client\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\"\v\n" +
-	"\tKeepAlive\"\x81\x05\n" +
+	"\tKeepAlive\"\x0e\n" +
+	"\fCloseSession\"$\n" +
+	"\x0eCheckOverwrite\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\"\xa3\x05\n" +
 	"\n" +
 	"CreateFile\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1d\n" +
@@ -7287,7 +7418,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\vno_takeover\x18\x11 \x01(\bR\n" +
 	"noTakeover\x12\x16\n" +
 	"\x06atomic\x18\x12 \x01(\bR\x06atomic\x12\x1a\n" +
-	"\breadable\x18\x14 \x01(\bR\breadable\x12)\n" +
+	"\breadable\x18\x14 \x01(\bR\breadable\x12 \n" +
+	"\vprovisional\x18\x17 \x01(\bR\vprovisional\x12)\n" +
 	"\x10implicit_parents\x18\x13 \x01(\bR\x0fimplicitParents\x12\x14\n" +
 	"\x05umask\x18\x15 \x01(\rR\x05umask\x12\x1d\n" +
 	"\n" +
@@ -7501,7 +7633,7 @@ func file_forebay_v1_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_forebay_v1_metadata_proto_goTypes = []any{
 	(Consistency)(0),            // 0: forebay.v1.Consistency
 	(RecordKind)(0),             // 1: forebay.v1.RecordKind
@@ -7557,67 +7689,69 @@ var file_forebay_v1_metadata_proto_goTypes = []any{
 	(*PlacedWorker)(nil),        // 51: forebay.v1.PlacedWorker
 	(*OpenSession)(nil),         // 52: forebay.v1.OpenSession
 	(*KeepAlive)(nil),           // 53: forebay.v1.KeepAlive
-	(*CreateFile)(nil),          // 54: forebay.v1.CreateFile
-	(*CompleteFile)(nil),        // 55: forebay.v1.CompleteFile
-	(*AbandonFile)(nil),         // 56: forebay.v1.AbandonFile
-	(*MakeDirectory)(nil),       // 57: forebay.v1.MakeDirectory
-	(*Rename)(nil),              // 58: forebay.v1.Rename
-	(*Remove)(nil),              // 59: forebay.v1.Remove
-	(*SetAttribute)(nil),        // 60: forebay.v1.SetAttribute
-	(*SetXattr)(nil),            // 61: forebay.v1.SetXattr
-	(*LoadProperties)(nil),      // 62: forebay.v1.LoadProperties
-	(*SetTags)(nil),             // 63: forebay.v1.SetTags
-	(*MountUfs)(nil),            // 64: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),          // 65: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),         // 66: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),         // 67: forebay.v1.MountUpdate
-	(*Free)(nil),                // 68: forebay.v1.Free
-	(*Persist)(nil),             // 69: forebay.v1.Persist
-	(*Load)(nil),                // 70: forebay.v1.Load
-	(*LockFile)(nil),            // 71: forebay.v1.LockFile
-	(*FileLock)(nil),            // 72: forebay.v1.FileLock
-	(*ListLocks)(nil),           // 73: forebay.v1.ListLocks
-	(*HeldLock)(nil),            // 74: forebay.v1.HeldLock
-	(*SnapshotFiles_Chunk)(nil), // 75: forebay.v1.SnapshotFiles.Chunk
-	nil,                         // 76: forebay.v1.CompleteFile.XattrsEntry
-	nil,                         // 77: forebay.v1.SetTags.TagsEntry
-	nil,                         // 78: forebay.v1.MountUfs.OptionsEntry
-	nil,                         // 79: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),               // 80: forebay.v1.Error
-	(*Identity)(nil),            // 81: forebay.v1.Identity
-	(*Cluster)(nil),             // 82: forebay.v1.Cluster
-	(*MasterList)(nil),          // 83: forebay.v1.MasterList
-	(*FileStatus)(nil),          // 84: forebay.v1.FileStatus
-	(*Mount)(nil),               // 85: forebay.v1.Mount
-	(*WorkerInfo)(nil),          // 86: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),          // 87: forebay.v1.Unmappable
-	(*SnapshotGrant)(nil),       // 88: forebay.v1.SnapshotGrant
-	(*DatasetSnapshot)(nil),     // 89: forebay.v1.DatasetSnapshot
-	(*FileRef)(nil),             // 90: forebay.v1.FileRef
-	(*WriteHeader)(nil),         // 91: forebay.v1.WriteHeader
-	(WriteType)(0),              // 92: forebay.v1.WriteType
-	(*ShareUsage)(nil),          // 93: forebay.v1.ShareUsage
-	(*FileAccess)(nil),          // 94: forebay.v1.FileAccess
-	(*PreparedWrite)(nil),       // 95: forebay.v1.PreparedWrite
-	(*ManifestRef)(nil),         // 96: forebay.v1.ManifestRef
+	(*CloseSession)(nil),        // 54: forebay.v1.CloseSession
+	(*CheckOverwrite)(nil),      // 55: forebay.v1.CheckOverwrite
+	(*CreateFile)(nil),          // 56: forebay.v1.CreateFile
+	(*CompleteFile)(nil),        // 57: forebay.v1.CompleteFile
+	(*AbandonFile)(nil),         // 58: forebay.v1.AbandonFile
+	(*MakeDirectory)(nil),       // 59: forebay.v1.MakeDirectory
+	(*Rename)(nil),              // 60: forebay.v1.Rename
+	(*Remove)(nil),              // 61: forebay.v1.Remove
+	(*SetAttribute)(nil),        // 62: forebay.v1.SetAttribute
+	(*SetXattr)(nil),            // 63: forebay.v1.SetXattr
+	(*LoadProperties)(nil),      // 64: forebay.v1.LoadProperties
+	(*SetTags)(nil),             // 65: forebay.v1.SetTags
+	(*MountUfs)(nil),            // 66: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),          // 67: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),         // 68: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),         // 69: forebay.v1.MountUpdate
+	(*Free)(nil),                // 70: forebay.v1.Free
+	(*Persist)(nil),             // 71: forebay.v1.Persist
+	(*Load)(nil),                // 72: forebay.v1.Load
+	(*LockFile)(nil),            // 73: forebay.v1.LockFile
+	(*FileLock)(nil),            // 74: forebay.v1.FileLock
+	(*ListLocks)(nil),           // 75: forebay.v1.ListLocks
+	(*HeldLock)(nil),            // 76: forebay.v1.HeldLock
+	(*SnapshotFiles_Chunk)(nil), // 77: forebay.v1.SnapshotFiles.Chunk
+	nil,                         // 78: forebay.v1.CompleteFile.XattrsEntry
+	nil,                         // 79: forebay.v1.SetTags.TagsEntry
+	nil,                         // 80: forebay.v1.MountUfs.OptionsEntry
+	nil,                         // 81: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),               // 82: forebay.v1.Error
+	(*Identity)(nil),            // 83: forebay.v1.Identity
+	(*Cluster)(nil),             // 84: forebay.v1.Cluster
+	(*MasterList)(nil),          // 85: forebay.v1.MasterList
+	(*FileStatus)(nil),          // 86: forebay.v1.FileStatus
+	(*Mount)(nil),               // 87: forebay.v1.Mount
+	(*WorkerInfo)(nil),          // 88: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),          // 89: forebay.v1.Unmappable
+	(*SnapshotGrant)(nil),       // 90: forebay.v1.SnapshotGrant
+	(*DatasetSnapshot)(nil),     // 91: forebay.v1.DatasetSnapshot
+	(*FileRef)(nil),             // 92: forebay.v1.FileRef
+	(*WriteHeader)(nil),         // 93: forebay.v1.WriteHeader
+	(WriteType)(0),              // 94: forebay.v1.WriteType
+	(*ShareUsage)(nil),          // 95: forebay.v1.ShareUsage
+	(*FileAccess)(nil),          // 96: forebay.v1.FileAccess
+	(*PreparedWrite)(nil),       // 97: forebay.v1.PreparedWrite
+	(*ManifestRef)(nil),         // 98: forebay.v1.ManifestRef
 }
 var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	6,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	80,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	81,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	82,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	83,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	12,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,   // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	82,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	84,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	13,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	80,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	82,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	83,  // 9: forebay.v1.ResultBatch.masters:type_name -> forebay.v1.MasterList
+	82,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	84,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	85,  // 9: forebay.v1.ResultBatch.masters:type_name -> forebay.v1.MasterList
 	42,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
 	44,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
 	46,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
 	48,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
 	49,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	73,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	75,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
 	45,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	35,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
 	36,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
@@ -7628,106 +7762,108 @@ var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	25,  // 23: forebay.v1.Operation.route_read:type_name -> forebay.v1.RouteRead
 	26,  // 24: forebay.v1.Operation.route_write:type_name -> forebay.v1.RouteWrite
 	39,  // 25: forebay.v1.Operation.list_shares:type_name -> forebay.v1.ListShares
-	54,  // 26: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
-	55,  // 27: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
-	57,  // 28: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
-	58,  // 29: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
-	59,  // 30: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	60,  // 31: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	61,  // 32: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	64,  // 33: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	65,  // 34: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	68,  // 35: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	69,  // 36: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	70,  // 37: forebay.v1.Operation.load:type_name -> forebay.v1.Load
-	56,  // 38: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	66,  // 39: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	71,  // 40: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
-	37,  // 41: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
-	29,  // 42: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
-	40,  // 43: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
-	62,  // 44: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	63,  // 45: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	31,  // 46: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	32,  // 47: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	33,  // 48: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	14,  // 49: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
-	15,  // 50: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
-	16,  // 51: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
-	17,  // 52: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
-	19,  // 53: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
-	20,  // 54: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
-	21,  // 55: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
-	80,  // 56: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	84,  // 57: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	84,  // 58: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	47,  // 59: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	85,  // 60: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	86,  // 61: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	74,  // 62: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	41,  // 63: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	87,  // 64: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	34,  // 65: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	80,  // 66: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	28,  // 67: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	23,  // 68: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	43,  // 69: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
-	38,  // 70: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	22,  // 71: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	88,  // 72: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
-	89,  // 73: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
-	89,  // 74: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	90,  // 75: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
-	75,  // 76: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
-	18,  // 77: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	18,  // 78: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	90,  // 79: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
-	90,  // 80: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	24,  // 81: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	91,  // 82: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	51,  // 83: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	90,  // 84: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	92,  // 85: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	90,  // 86: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	91,  // 87: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,   // 88: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	28,  // 89: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,   // 90: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	81,  // 91: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	93,  // 92: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	2,   // 93: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
-	94,  // 94: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	51,  // 95: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	92,  // 96: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	95,  // 97: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	47,  // 98: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	92,  // 99: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	76,  // 100: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	90,  // 101: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
-	77,  // 102: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	78,  // 103: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	67,  // 104: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	79,  // 105: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	72,  // 106: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	72,  // 107: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	96,  // 108: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
-	10,  // 109: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	10,  // 110: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	5,   // 111: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,   // 112: forebay.v1.Followers.Announce:input_type -> forebay.v1.AnnounceRequest
-	8,   // 113: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	8,   // 114: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	11,  // 115: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	11,  // 116: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	7,   // 117: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,   // 118: forebay.v1.Followers.Announce:output_type -> forebay.v1.AnnounceResponse
-	9,   // 119: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	9,   // 120: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	115, // [115:121] is the sub-list for method output_type
-	109, // [109:115] is the sub-list for method input_type
-	109, // [109:109] is the sub-list for extension type_name
-	109, // [109:109] is the sub-list for extension extendee
-	0,   // [0:109] is the sub-list for field type_name
+	54,  // 26: forebay.v1.Operation.close_session:type_name -> forebay.v1.CloseSession
+	56,  // 27: forebay.v1.Operation.create_file:type_name -> forebay.v1.CreateFile
+	57,  // 28: forebay.v1.Operation.complete_file:type_name -> forebay.v1.CompleteFile
+	59,  // 29: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
+	60,  // 30: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
+	61,  // 31: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
+	62,  // 32: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	63,  // 33: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	66,  // 34: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	67,  // 35: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	70,  // 36: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	71,  // 37: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	72,  // 38: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	58,  // 39: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
+	68,  // 40: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	73,  // 41: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	37,  // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
+	29,  // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
+	40,  // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
+	55,  // 45: forebay.v1.Operation.check_overwrite:type_name -> forebay.v1.CheckOverwrite
+	64,  // 46: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	65,  // 47: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	31,  // 48: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	32,  // 49: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	33,  // 50: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	14,  // 51: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
+	15,  // 52: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
+	16,  // 53: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
+	17,  // 54: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
+	19,  // 55: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
+	20,  // 56: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
+	21,  // 57: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
+	82,  // 58: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	86,  // 59: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	86,  // 60: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	47,  // 61: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	87,  // 62: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	88,  // 63: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	76,  // 64: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	41,  // 65: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	89,  // 66: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	34,  // 67: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	82,  // 68: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	28,  // 69: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	23,  // 70: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	43,  // 71: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
+	38,  // 72: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	22,  // 73: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	90,  // 74: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
+	91,  // 75: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
+	91,  // 76: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	92,  // 77: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
+	77,  // 78: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
+	18,  // 79: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	18,  // 80: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	92,  // 81: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
+	92,  // 82: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	24,  // 83: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	93,  // 84: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	51,  // 85: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	92,  // 86: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	94,  // 87: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	92,  // 88: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	93,  // 89: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,   // 90: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	28,  // 91: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,   // 92: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	83,  // 93: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	95,  // 94: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,   // 95: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	96,  // 96: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	51,  // 97: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	94,  // 98: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	97,  // 99: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	47,  // 100: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	94,  // 101: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	78,  // 102: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	92,  // 103: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
+	79,  // 104: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	80,  // 105: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	69,  // 106: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	81,  // 107: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	74,  // 108: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	74,  // 109: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	98,  // 110: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
+	10,  // 111: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	10,  // 112: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	5,   // 113: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,   // 114: forebay.v1.Followers.Announce:input_type -> forebay.v1.AnnounceRequest
+	8,   // 115: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	8,   // 116: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	11,  // 117: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	11,  // 118: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	7,   // 119: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,   // 120: forebay.v1.Followers.Announce:output_type -> forebay.v1.AnnounceResponse
+	9,   // 121: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	9,   // 122: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	117, // [117:123] is the sub-list for method output_type
+	111, // [111:117] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_metadata_proto_init() }
@@ -7755,6 +7891,7 @@ func file_forebay_v1_metadata_proto_init() {
 		(*Operation_RouteRead)(nil),
 		(*Operation_RouteWrite)(nil),
 		(*Operation_ListShares)(nil),
+		(*Operation_CloseSession)(nil),
 		(*Operation_CreateFile)(nil),
 		(*Operation_CompleteFile)(nil),
 		(*Operation_MakeDirectory)(nil),
@@ -7773,6 +7910,7 @@ func file_forebay_v1_metadata_proto_init() {
 		(*Operation_SetQuota)(nil),
 		(*Operation_PutRecord)(nil),
 		(*Operation_SetShare)(nil),
+		(*Operation_CheckOverwrite)(nil),
 		(*Operation_LoadProperties)(nil),
 		(*Operation_SetTags)(nil),
 		(*Operation_CreateCredential)(nil),
@@ -7789,16 +7927,16 @@ func file_forebay_v1_metadata_proto_init() {
 	file_forebay_v1_metadata_proto_msgTypes[13].OneofWrappers = []any{}
 	file_forebay_v1_metadata_proto_msgTypes[34].OneofWrappers = []any{}
 	file_forebay_v1_metadata_proto_msgTypes[37].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[52].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[57].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[64].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[54].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[59].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[66].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_metadata_proto_rawDesc), len(file_forebay_v1_metadata_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   77,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

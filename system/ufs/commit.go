@@ -65,7 +65,18 @@ var (
 	ErrCannotMove = errors.New("the prepared data cannot be committed at another path")
 	// ErrOutcomeUnknown means that the object may have been committed, or may still be.
 	ErrOutcomeUnknown = errors.New("the outcome of the commit is unknown")
+	// ErrHasWriter means that the file was not replaced, because another program would lose what it
+	// writes next. See WriterDetector.
+	ErrHasWriter = errors.New("another program has it open for writing in the under store")
 )
+
+// RefuseOverwrite returns an error of the kind Incomplete that wraps ErrHasWriter.
+func RefuseOverwrite(path string) error {
+	return &dfs.Error{
+		Kind: dfs.Incomplete, Op: "overwrite", Path: path, Err: ErrHasWriter,
+		Detail: ErrHasWriter.Error() + ": try again when it is closed",
+	}
+}
 
 // CannotMove returns an error that wraps ErrCannotMove, for data that was written for one path and
 // is to be committed at another.

@@ -68,6 +68,10 @@ type Entry struct {
 	// object's ETag without quotes (in GCS, its generation). In a file system it is the Digest of
 	// size, mtime and inode number. Directories have none. See also dfs.OpenFingerprintPrefix.
 	Fingerprint string
+	// ChangeStamp is a hash of a file's ctime, or 0 if the store has none. It reveals a rewrite that
+	// keeps the fingerprint, but also changes with the file's attributes, name and links. So it
+	// outdates cached data, and is no condition of a write. Only a Digest fingerprint has one.
+	ChangeStamp uint32
 	// DirectoryID tells a directory of a file system from others that have had its path. It may be
 	// empty; see OtherDirectory.
 	DirectoryID string
@@ -250,6 +254,16 @@ type WriterDetector interface {
 	// HasWriter reports whether a program has the file open for writing. It returns false if it
 	// cannot tell.
 	HasWriter(ctx context.Context, path string) bool
+}
+
+// Sweeper is implemented by stores in which a crash leaves uploads behind, which the store bills.
+// They sweep the old ones by themselves, but only while they are written. Find it with As.
+type Sweeper interface {
+	// SetUploader marks the store's uploads with an ID that no other running process has. It must
+	// be called before the store is used.
+	SetUploader(id string)
+	// Sweep aborts the old uploads, and all that have the store's ID. None of those may be running.
+	Sweep(ctx context.Context)
 }
 
 // Under-store mount options that both the master and the local driver interpret.

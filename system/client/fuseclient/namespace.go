@@ -66,9 +66,9 @@ func (c *Client) Special(ctx context.Context, path dfs.Path, what string, opts .
 
 // Create creates a file that all clients can open at once, and returns its status and the write of
 // its content. The file is empty, and only in the namespace, until that write is closed. Any other
-// write of the file takes over.
+// write of the file takes over. The write is Provisional.
 func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.FileStatus, *client.Writer, error) {
-	w, err := c.client.Create(ctx, string(path), client.WithMode(mode),
+	w, err := c.client.Create(ctx, string(path), client.WithMode(mode), Provisional(),
 		option.Func(func(o *blockio.Options) { o.Readable = true }))
 	if err != nil {
 		return nil, nil, err
@@ -77,4 +77,18 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, mode uint32) (*dfs.F
 	empty := *w.Status()
 	empty.Version, empty.Token = 1, ""
 	return &empty, w, nil
+}
+
+// Provisional marks a write of a file that Create has made. If the client's session ends during
+// that write, and the file has never had content, the file is removed.
+func Provisional() client.CreateOption {
+	return option.Func(func(o *blockio.Options) { o.Provisional = true })
+}
+
+// CheckOverwrite returns Incomplete if the file cannot be written, because another program has it
+// open for writing in the under store.
+func (c *Client) CheckOverwrite(ctx context.Context, path dfs.Path) error {
+	check := &pb.Operation{Kind: &pb.Operation_CheckOverwrite{CheckOverwrite: &pb.CheckOverwrite{Path: string(path)}}}
+	_, err := c.view.Mutate(ctx, "open", string(path), check, session.Unary)
+	return err
 }

@@ -16,10 +16,12 @@ import (
 
 // copyOne copies a file or creates a directory, unless the target is up to date. With Verify set it
 // compares checksums: an existing copy that differs is replaced, and a new copy that differs is an
-// error. A migration compares the existing copies only in its first pass.
+// error. A migration compares the existing copies only in its first pass, and a move does so
+// whenever it distrusts the cache.
 func copyOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
 	done, err := t.copyChanged(ctx, s, false)
-	if err != nil || !done.unchanged || !t.job.Spec.Verify || t.job.Pass != passCopy || s.Symlink() != "" {
+	compares := (t.job.Spec.Verify && t.job.Pass == passCopy) || t.distrustsCache(s)
+	if err != nil || !done.unchanged || !compares || s.Symlink() != "" {
 		return done, err
 	}
 
@@ -293,14 +295,15 @@ func copyInStore(_ context.Context, s *dfs.FileStatus, w *client.Writer) (int64,
 
 // copyThrough is the transfer whose data passes through this process.
 func (t *attempt) copyThrough(ctx context.Context, s *dfs.FileStatus, w *client.Writer) (int64, error) {
-	f, err := t.c.OpenStatus(ctx, s, client.WithReadType(dfs.ReadNoCache))
+	f, err := t.openSource(ctx, s, client.WithReadType(dfs.ReadNoCache))
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = f.Close() }()
 
 	n, err := f.WriteTo(t.limiter.writer(ctx, w))
-	if err == nil && (n != s.Length || f.Status().File() != s.File()) {
+	otherVersion := !t.distrustsCache(s) && f.Status().File() != s.File()
+	if err == nil && (n != s.Length || otherVersion) {
 		err = dfs.Errorf(dfs.Stale, "copy", string(s.Path), "it changed while it was being copied")
 	}
 	return n, err

@@ -194,7 +194,7 @@ func isPermanent(err error) bool {
 		dfs.PermissionDenied, dfs.DataLost, dfs.ReadOnly, dfs.UnsupportedFeature, dfs.NoSpace, dfs.QuotaExceeded:
 		return true
 	}
-	return errors.Is(err, errOpenInStore)
+	return errors.Is(err, ufs.ErrHasWriter)
 }
 
 // newAttempt prepares an attempt that runs as the job's owner.

@@ -55,6 +55,20 @@ func moveOne(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error
 	return done, err
 }
 
+// distrustsCache reports whether s is to be removed from a file system, whose fingerprints do not
+// prove that the cache, or an earlier copy, has the bytes of the store.
+func (t *attempt) distrustsCache(s *dfs.FileStatus) bool {
+	return t.job.Spec.Kind == job.Move && s.Persist == dfs.Persisted && s.ObjectStore == ""
+}
+
+// openSource opens a file that is to be copied.
+func (t *attempt) openSource(ctx context.Context, s *dfs.FileStatus, o ...client.ReadOption) (*client.File, error) {
+	if t.distrustsCache(s) {
+		return jobclient.For(t.c).OpenStored(ctx, s, o...)
+	}
+	return t.c.OpenStatus(ctx, s, o...)
+}
+
 // rename renames a file, replacing the target if allowed. It returns CrossMount if the file must be
 // copied instead.
 func (t *attempt) rename(ctx context.Context, s *dfs.FileStatus, target dfs.Path) error {

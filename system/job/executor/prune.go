@@ -25,7 +25,7 @@ func (t *attempt) sameBytes(ctx context.Context, s *dfs.FileStatus, copied dfs.P
 		return false, err
 	}
 
-	source, err := t.checksum(ctx, s, t.c.OpenStatus)
+	source, err := t.checksum(ctx, s, t.openSource)
 	if err != nil {
 		return false, err
 	}

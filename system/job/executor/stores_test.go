@@ -1,11 +1,14 @@
 package executor_test
 
 import (
+	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -142,5 +145,64 @@ func testListingsWarn(t *testing.T) {
 		if len(told) != min(len(want), 1) || !strings.Contains(strings.Join(told, ""), want) {
 			t.Errorf("%v: %q, want %q", c.roots, told, want)
 		}
+	}
+}
+
+// TestRewriteWithSameTime checks that a file is read, copied and moved with its new bytes after a
+// rewrite that keeps its length and time, and that Forebay's own changes keep it cached.
+func TestRewriteWithSameTime(t *testing.T) { testenv.Virtual(t, testRewriteWithSameTime) }
+
+func testRewriteWithSameTime(t *testing.T) {
+	s := newStores(t)
+	ctx := t.Context()
+	version := func(p string) uint64 {
+		status, err := s.c.Stat(ctx, p, client.WithSyncInterval(0))
+		s.must(err)
+		return status.Version
+	}
+
+	s.put("/other/d/tmp", "right")
+	written := version("/other/d/tmp")
+	s.must(s.c.Rename(ctx, "/other/d/tmp", "/other/d/f"))
+	s.must(s.c.SetAttr(ctx, "/other/d/f", client.Attributes{Mode: new(uint32(0o600))}))
+	if now := version("/other/d/f"); written != 1 || now != written {
+		t.Errorf("the file has version %d after its write, and %d after a rename and a chmod", written, now)
+	}
+
+	s.job(job.Copy, "/other/d", "/cold/d", 0)
+	testenv.Until(t, "the rewrite is noticed", func() bool { // The kernel's clock may be coarse.
+		s.rot("/other", "d/f")
+		return version("/other/d/f") != written
+	})
+	if got, err := s.c.ReadFile(ctx, "/other/d/f"); err != nil || string(got) != "?ight" {
+		t.Errorf("read %q, %v", got, err)
+	}
+
+	s.job(job.Copy, "/other/d", "/cold/d", 0)
+	if got := s.onDisks()["/cold/d/f"]; got != "?ight" {
+		t.Errorf("the second copy has %q", got)
+	}
+}
+
+// TestMoveReadsTheStore checks that a move trusts neither the cache nor an earlier copy. A write
+// through a mapping changes no time once its page is dirty.
+func TestMoveReadsTheStore(t *testing.T) { testenv.Virtual(t, testMoveReadsTheStore) }
+
+func testMoveReadsTheStore(t *testing.T) {
+	s := newStores(t)
+	f, err := os.OpenFile(filepath.Join(s.dirs["/hot"], "d/log"), os.O_RDWR, 0)
+	s.must(err)
+	mapped, err := unix.Mmap(int(f.Fd()), 0, len("MONDAY"), unix.PROT_WRITE, unix.MAP_SHARED)
+	s.must(errors.Join(err, f.Close()))
+	mapped[0] = 'M'
+
+	s.job(job.Load, "/hot/d", "", 0)
+	s.job(job.Copy, "/hot/d", "/cold/d", 0)
+	copy(mapped, "FRIDAY")
+	s.must(unix.Munmap(mapped))
+
+	s.job(job.Move, "/hot/d", "/cold/d", 0)
+	if got := s.onDisks(); got["/cold/d/log"] != "FRIDAY" || len(got) != 1 {
+		t.Errorf("the stores have %v", got)
 	}
 }

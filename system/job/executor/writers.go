@@ -2,21 +2,18 @@ package executor
 
 import (
 	"context"
-	"errors"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// errOpenInStore is the cause of the error for a file that another program is writing in the under
-// store. A job does not retry such a file, because a log can stay open for days.
-var errOpenInStore = errors.New("another program has it open for writing in the under store")
-
+// errOpen returns the error for a file that another program is writing in the under store. A job
+// does not retry such a file, because a log can stay open for days.
 func (t *attempt) errOpen(s *dfs.FileStatus) error {
 	return &dfs.Error{
-		Kind: dfs.Incomplete, Op: t.job.Spec.Kind, Path: string(s.Path), Err: errOpenInStore,
-		Detail: "it was skipped, because " + errOpenInStore.Error() + ": try again when it is closed",
+		Kind: dfs.Incomplete, Op: t.job.Spec.Kind, Path: string(s.Path), Err: ufs.ErrHasWriter,
+		Detail: "it was skipped, because " + ufs.ErrHasWriter.Error() + ": try again when it is closed",
 	}
 }
 

@@ -93,9 +93,9 @@ func (d *decoder) bytes() []byte {
 }
 
 // packed reads an optional packed fingerprint; see encoder.packed.
-func (d *decoder) packed() string {
+func (d *decoder) packed() (fingerprint string, changeStamp uint32) {
 	if d.mask&hasPacked == 0 {
-		return ""
+		return "", 0
 	}
 
 	header := d.uint(hasPacked, 0, (math.MaxUint32+1)*maxHashBytes-1)
@@ -103,16 +103,19 @@ func (d *decoder) packed() string {
 	size := int(header%maxHashBytes) + 1
 	if len(d.buf) < size {
 		d.fail("truncated fingerprint")
-		return ""
+		return "", 0
 	}
 
 	var space [2*maxHashBytes + len("-4294967295")]byte
 	text := hex.AppendEncode(space[:0], d.buf[:size])
 	d.buf = d.buf[size:]
+	if size == dfs.DigestBytes {
+		return string(text), uint32(parts)
+	}
 	if parts > 0 {
 		text = strconv.AppendUint(append(text, '-'), parts, 10)
 	}
-	return string(text)
+	return string(text), 0
 }
 
 // principal reads an optional string that few distinct values share, such as a user or group name,
@@ -223,7 +226,7 @@ func (d *decoder) fields(n *Inode) {
 		n.Length = ^n.Length
 	}
 
-	n.Fingerprint = d.packed()
+	n.Fingerprint, n.ChangeStamp = d.packed()
 	n.ModTime = d.time(hasModTime, hasModNanos)
 	n.Version = d.uint(hasVersion, n.Version, math.MaxUint64)
 	n.LastVersion = d.uint(hasLastVersion, n.Version, math.MaxUint64)

@@ -184,7 +184,7 @@ func splitFingerprint(fingerprint string) (digits string, parts uint64, ok bool)
 		return digits, 0, true
 	}
 	parts, err := strconv.ParseUint(suffix, 10, 32)
-	return digits, parts, err == nil && suffix[0] != '0'
+	return digits, parts, err == nil && suffix[0] != '0' && len(digits) != 2*dfs.DigestBytes
 }
 
 // encoder appends the fields whose bits are set.
@@ -214,13 +214,18 @@ func (e *encoder) string(bit uint64, s string) {
 }
 
 // packed appends a fingerprint that splitFingerprint accepts. A uvarint has the number of parts
-// above the size of the hash, less one, and the bytes of the hash follow.
-func (e *encoder) packed(fingerprint string) {
+// above the size of the hash, less one, and the bytes of the hash follow. A ufs.Digest has no
+// parts, and has the change stamp in their place.
+func (e *encoder) packed(fingerprint string, changeStamp uint32) {
 	if e.mask&hasPacked == 0 {
 		return
 	}
 
 	digits, parts, _ := splitFingerprint(fingerprint)
+	if len(digits) == 2*dfs.DigestBytes {
+		parts = uint64(changeStamp)
+	}
+
 	e.buf = binary.AppendUvarint(e.buf, parts*maxHashBytes+uint64(len(digits)/2-1))
 	e.buf, _ = hex.AppendDecode(e.buf, []byte(digits)) // splitFingerprint has checked the digits.
 }
@@ -253,7 +258,7 @@ func AppendInode(dst []byte, n *Inode) []byte {
 	}
 
 	e.uint(hasLength, uint64(length))
-	e.packed(n.Fingerprint)
+	e.packed(n.Fingerprint, n.ChangeStamp)
 	e.time(hasModTime, hasModNanos, n.ModTime)
 	e.uint(hasVersion, n.Version)
 	e.uint(hasLastVersion, n.LastVersion)

@@ -48,6 +48,9 @@ func fill(rng *rand.Rand, n *Inode) {
 		fillField(rng, field)
 	}
 	n.Type %= dfs.TypeSpecial + 1
+	if n.ChangeStamp != 0 { // Only a digest has one.
+		n.Fingerprint = "00ff00ff00"
+	}
 }
 
 func fillField(rng *rand.Rand, f reflect.Value) {
@@ -99,7 +102,7 @@ func TestPackedFingerprints(t *testing.T) {
 	for fingerprint, wantBytes := range map[string]int{
 		md5: 17, md5 + "-1": 17, md5 + "-10000": 19, md5 + "-4294967295": 22, "00ff00ff00": 6,
 		md5 + "-0": 0, md5 + "-01": 0, md5 + "-": 0, md5 + "-+1": 0, md5 + "-4294967296": 0, md5 + "00": 0,
-		"-1": 0, "abc": 0, "AB": 0, "0x8DC": 0,
+		"-1": 0, "abc": 0, "AB": 0, "0x8DC": 0, "00ff00ff00-7": 0,
 	} {
 		n := typicalFile()
 		n.Fingerprint = fingerprint

@@ -72,6 +72,9 @@ type Inode struct {
 	Writing     bool   // LastVersion is being written
 	Persist     dfs.PersistState
 	Fingerprint string
+	// ChangeStamp is ufs.Entry.ChangeStamp as of the current version, or 0 if that is unknown. It is
+	// stored only with a fingerprint that is a ufs.Digest.
+	ChangeStamp uint32
 	// HashScope is mounttable.Mount.HashScope for a file that was found in such a store.
 	HashScope uint64
 	MountID   dfs.MountID // the under-store mount rooted at this directory, or 0

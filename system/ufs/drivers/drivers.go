@@ -52,6 +52,8 @@ type Drivers struct {
 	// Offline, if not nil, is called before a store is opened. If it returns an error, Open returns
 	// that, and sends no request.
 	Offline func() error
+	// Uploader, if not empty, is given to each ufs.Sweeper.
+	Uploader string
 }
 
 // Open opens the under store at uri with the production drivers.
@@ -76,7 +78,7 @@ func (d Drivers) Open(ctx context.Context, h host.Host, uri string, options map[
 
 	scheme, rest, isURI := ufs.SplitURI(uri)
 	if remoteDrivers[scheme] != nil {
-		return openRemote(ctx, h, uri, options)
+		return d.openRemote(ctx, h, uri, options)
 	}
 
 	switch scheme {
@@ -120,7 +122,9 @@ func openLocal(h host.Host, uri, path string, isURI bool, options map[string]str
 }
 
 // openRemote opens a remote store. Its options may refer to files and environment variables.
-func openRemote(ctx context.Context, h host.Host, uri string, options map[string]string) (ufs.Store, error) {
+func (d Drivers) openRemote(
+	ctx context.Context, h host.Host, uri string, options map[string]string,
+) (ufs.Store, error) {
 	scheme, rest, _ := ufs.SplitURI(uri)
 	authority, path, _ := strings.Cut(rest, "/")
 	switch {
@@ -133,7 +137,11 @@ func openRemote(ctx context.Context, h host.Host, uri string, options map[string
 
 	r := &reloadingStore{h: h, options: options, checked: h.Now()}
 	r.open = func(ctx context.Context, resolved map[string]string) (ufs.Store, error) {
-		return remoteDrivers[scheme](ctx, h, authority, strings.Trim(path, "/"), resolved)
+		s, err := remoteDrivers[scheme](ctx, h, authority, strings.Trim(path, "/"), resolved)
+		if sweeper, ok := ufs.As[ufs.Sweeper](s); err == nil && ok && d.Uploader != "" {
+			sweeper.SetUploader(d.Uploader)
+		}
+		return s, err
 	}
 
 	resolved, hasFiles, err := resolve(options)

@@ -181,6 +181,7 @@ func (w *writer) commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 			return ufs.Entry{}, err
 		}
 		w.published = true
+		_ = w.f.Close() // It is synced. While it is open, other commits would find a writer.
 	}
 
 	if err := dir.sync(); err != nil {
@@ -188,11 +189,18 @@ func (w *writer) commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	}
 
 	w.release()
+
+	// Giving the file its name, and removing its temporary one, have changed its ctime.
+	w.entry.ChangeStamp = 0
+	if st, err := dir.lstat(name); err == nil && mtimeFingerprint(o.Path, st) == w.fingerprint {
+		w.entry.ChangeStamp = changeStamp(o.Path, st)
+	}
 	return w.entry, nil
 }
 
 // publish sets the file's attributes and gives it the name of target, which is locked. It returns
-// EEXIST if that name was free and has been taken. It can be repeated after an error.
+// EEXIST if that name was free and has been taken, and ufs.ErrHasWriter if another program would go
+// on writing to the replaced file. It can be repeated after an error.
 func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOptions) error {
 	own, err := fstat(w.fd)
 	if errors.Is(err, unix.ESTALE) { // Another NFS client has removed the temporary file.
@@ -213,6 +221,10 @@ func (w *writer) publish(ctx context.Context, target *entryLock, o ufs.CommitOpt
 	}
 	if err := w.describe(target.name); err != nil {
 		return err
+	}
+
+	if target.st != nil && target.dir.hasWriter(target.name) {
+		return ufs.ErrHasWriter
 	}
 
 	// Check the condition again. On NFS the steps above take several round trips, during which a

@@ -50,6 +50,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"golang.org/x/sys/unix"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -219,13 +220,22 @@ func (s *Store) entry(name, path string, st *unix.Stat_t) ufs.Entry {
 	}
 	if isRegular(st) {
 		e.Size, e.Fingerprint = st.Size, s.fingerprint(path, st)
+		e.ChangeStamp = changeStamp(path, st)
 	}
 	return e
 }
 
-// mtimeFingerprint combines size, modification time and inode number. It misses an in-place change
-// that preserves both size and modification time. It omits ctime, which also changes on chmod, link
-// and rename, because each of those would invalidate the cached content.
+// changeStamp returns ufs.Entry.ChangeStamp.
+func changeStamp(path string, st *unix.Stat_t) uint32 {
+	if ufs.InRepository(path) {
+		return 0
+	}
+	return max(uint32(xxhash.Sum64String(strconv.FormatInt(st.Ctim.Nano(), 16))), 1)
+}
+
+// mtimeFingerprint combines size, modification time and inode number. It omits ctime, because a
+// commit must know the fingerprint before it links the file, and because a dataset snapshot must
+// outlast a chmod. An in-place change that preserves size and time shows only in changeStamp.
 func mtimeFingerprint(path string, st *unix.Stat_t) string {
 	return ufs.FileFingerprint(path, fmt.Sprintf("%x-%x-%x", st.Size, st.Mtim.Nano(), st.Ino), fmt.Sprint(st.Uid))
 }

@@ -39,8 +39,8 @@ type entryLock struct {
 }
 
 // withLocks calls change while it holds the locks of the entries, whose st it sets. If change
-// returns EEXIST because a free name has been taken, it starts again. After lockTimeout it calls
-// change without the locks, unless they are required.
+// returns EEXIST because a free name has been taken, or ufs.ErrHasWriter, it starts again. After
+// lockTimeout it calls change without the locks, unless they are required.
 func (s *Store) withLocks(ctx context.Context, required bool, change func() error, entries ...*entryLock) error {
 	deadline := s.h.Now().Add(lockTimeout)
 	for attempt := 1; ; attempt++ {
@@ -53,12 +53,16 @@ func (s *Store) withLocks(ctx context.Context, required bool, change func() erro
 			e.unlock()
 		}
 
-		if !errors.Is(err, errLocked) && !errors.Is(err, unix.EEXIST) {
+		written := errors.Is(err, ufs.ErrHasWriter)
+		switch {
+		case !written && !errors.Is(err, errLocked) && !errors.Is(err, unix.EEXIST):
 			return err
-		}
-		if late {
+		case late && written:
+			return ufs.RefuseOverwrite(entries[0].name)
+		case late:
 			return dfs.Errorf(dfs.Conflict, "lock", entries[0].name, "%v", errLocked)
 		}
+
 		if err := lockBackoff.Wait(ctx, s.h, attempt); err != nil {
 			return dfs.Wrap(err, "lock", entries[0].name)
 		}

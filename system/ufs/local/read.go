@@ -65,7 +65,12 @@ func (s *Store) HasWriter(ctx context.Context, path string) bool {
 	}
 	defer dir.close()
 
-	fd, err := dir.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
+	return dir.hasWriter(name)
+}
+
+// hasWriter reports whether a process is known to have the file name open for writing.
+func (d directory) hasWriter(name string) bool {
+	fd, err := d.open(name, unix.O_RDONLY|unix.O_NONBLOCK|unix.O_NOFOLLOW, 0)
 	if err != nil {
 		return false
 	}

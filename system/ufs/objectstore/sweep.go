@@ -16,7 +16,8 @@ import (
 // A worker that crashes leaves behind the parts of its uploads, and hidden objects. The store
 // bills for both. A bucket's list of uploads does not show which program started one, so a writer
 // keeps a hidden record of its upload in the store. A sweep aborts only the uploads whose records
-// have not been rewritten for abandonedAge, and removes hidden objects of that age.
+// have not been rewritten for abandonedAge, and removes hidden objects of that age. A process that
+// knows its predecessor to be dead also aborts that one's newer uploads; see ufs.Sweeper.
 const (
 	abandonedAge  = 24 * time.Hour
 	sweepInterval = time.Hour // also the interval at which a running upload rewrites its record
@@ -90,7 +91,7 @@ func (s *Store) newRecord(key string, u Upload) uploadRecord {
 }
 
 func (s *Store) recordOf(key, id string) uploadRecord {
-	name := fmt.Sprintf("%s%016x", recordPrefix, s.h.Rand().Uint64())
+	name := fmt.Sprintf("%s%s%016x", recordPrefix, s.uploader, s.h.Rand().Uint64())
 	return uploadRecord{Key: key, ID: id, at: s.key(name)}
 }
 
@@ -126,12 +127,19 @@ func (s *Store) sweepIfDue(ctx context.Context) {
 	now := s.h.Now()
 	due := s.nextSweep.Load()
 	if now.UnixNano() >= due && s.nextSweep.CompareAndSwap(due, now.Add(sweepInterval).UnixNano()) {
-		inBackground(ctx, s.h, s.sweep)
+		inBackground(ctx, s.h, func(ctx context.Context) { s.sweep(ctx, false) })
 	}
 }
 
-// sweep removes what crashed writers have left behind. Whatever fails is left for the next sweep.
-func (s *Store) sweep(ctx context.Context) {
+// SetUploader implements ufs.Sweeper.
+func (s *Store) SetUploader(id string) { s.uploader = id + "-" }
+
+// Sweep implements ufs.Sweeper.
+func (s *Store) Sweep(ctx context.Context) { s.sweep(ctx, s.uploader != "") }
+
+// sweep removes what crashed writers have left behind, and with own, the uploads of s.uploader.
+// Whatever fails is left for the next sweep.
+func (s *Store) sweep(ctx context.Context, own bool) {
 	for _, r := range s.unwritten.take() {
 		s.keepRecord(ctx, &r)
 		s.unwritten.add(r)
@@ -142,7 +150,9 @@ func (s *Store) sweep(ctx context.Context) {
 			return
 		}
 		name := s.path(o.Key)
-		if !ufs.IsTemporary(name) || name == renameMark || s.h.Now().Sub(o.ModTime) < abandonedAge {
+		abandoned := s.h.Now().Sub(o.ModTime) >= abandonedAge ||
+			(own && strings.HasPrefix(name, recordPrefix+s.uploader))
+		if !ufs.IsTemporary(name) || name == renameMark || !abandoned {
 			continue
 		}
 		if !strings.HasPrefix(o.Key, s.key(recordPrefix)) || s.abortRecorded(ctx, o.Key) {

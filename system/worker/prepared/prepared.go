@@ -366,7 +366,9 @@ func (t *Table) await(ctx context.Context, e *entry) error {
 
 	switch s := a.stored; {
 	case a.err == nil:
-		e.committed = &proto.StoredObject{Fingerprint: s.Fingerprint, Mode: s.Mode, Owner: s.Owner, Group: s.Group}
+		e.committed = &proto.StoredObject{
+			Fingerprint: s.Fingerprint, ChangeStamp: s.ChangeStamp, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
+		}
 		t.end(e)
 	case errors.Is(a.err, ufs.ErrOutcomeUnknown):
 		e.maybeCommitted = true

@@ -146,7 +146,7 @@ type Options struct {
 	Symlink, Special                                  string
 	Properties                                        []byte // an encoded dfs.Properties, or nil
 	Overwrite, Atomic, Parents, NoTakeover, NoReplace bool
-	ImplicitParents, Readable                         bool
+	ImplicitParents, Readable, Provisional            bool
 	IfVersion                                         dfs.FileVersion
 	Sources                                           []Source
 }

@@ -98,7 +98,7 @@ func (o *Options) CreateOperation(path dfs.Path, empty bool) *pb.Operation {
 	return &pb.Operation{Kind: &pb.Operation_CreateFile{CreateFile: &pb.CreateFile{
 		Path: string(path), BlockSize: o.BlockSize, Mode: o.Mode, Overwrite: o.Overwrite,
 		Recursive: o.Parents, ImplicitParents: o.ImplicitParents, Empty: empty, Atomic: o.Atomic,
-		Readable: o.Readable, Umask: o.Umask, ExactMode: o.ExactMode,
+		Readable: o.Readable, Provisional: o.Provisional, Umask: o.Umask, ExactMode: o.ExactMode,
 		WriteType: pb.WriteType(o.WriteType), ReplicationMin: o.MinReplicas, ReplicationMax: o.MaxReplicas,
 		ReplicationDurable: o.DurableReplicas,
 		Symlink:            o.Symlink, Special: o.Special,

@@ -213,6 +213,13 @@ func (c *Conn) Close() error {
 // RememberMasters adds the addresses of masters that an earlier process has learned.
 func (c *Conn) RememberMasters(addresses []string) { c.masters.finder.Remember(addresses) }
 
+// Masters returns the addresses of all masters that the client knows. The caller must not modify
+// them.
+func (c *Conn) Masters() []string {
+	addresses, _ := c.masters.finder.Masters()
+	return addresses
+}
+
 // MasterFailed records that the master at address failed a request with err, so that the next
 // request goes to the leader that err names, or else to another master.
 func (c *Conn) MasterFailed(address string, err error) {

@@ -269,6 +269,7 @@ func RandomInode(r *rand.Rand, parent dfs.InodeID, name string) *inodestore.Inod
 	sometimes(func() { n.LastVersion = r.Uint64() >> r.IntN(64) })
 	sometimes(func() { n.Persist = dfs.PersistState(r.IntN(3)) })
 	sometimes(func() { n.Fingerprint = fmt.Sprintf("etag-%x", r.Uint64()) })
+	sometimes(func() { n.Fingerprint, n.ChangeStamp = fmt.Sprintf("%010x", r.Uint32()), r.Uint32() })
 	sometimes(func() { n.MountID = dfs.MountID(r.Uint64() >> r.IntN(64)) })
 	sometimes(func() { n.Pinned = true })
 	sometimes(func() { n.StorageClass = "GLACIER" })

@@ -209,7 +209,9 @@ func (k *Commit) Run(ctx context.Context, a ufs.Attributes, condition ufs.Condit
 			return ufs.Entry{}, k.errLost(err)
 		case response.Committed != nil:
 			s := response.Committed
-			return k.succeed(ufs.Entry{Fingerprint: s.Fingerprint, Mode: s.Mode, Owner: s.Owner, Group: s.Group})
+			return k.succeed(ufs.Entry{
+				Fingerprint: s.Fingerprint, ChangeStamp: s.ChangeStamp, Mode: s.Mode, Owner: s.Owner, Group: s.Group,
+			})
 		}
 
 		k.permit, k.confirmed = response.Permit, false

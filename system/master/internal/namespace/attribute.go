@@ -198,6 +198,10 @@ func (e *Evaluator) change(
 
 		keepStored(e.m.Mounts(), p, f.inode, &n)
 		recordStored(&n, r.Stored)
+		if r.Stored != nil && r.Stored.Fingerprint == n.Fingerprint { // The caller has synced the file before.
+			n.ChangeStamp = r.Stored.ChangeStamp
+		}
+
 		t.putInode(&n)
 		t.reindex(f.inode, &n)
 		if err := t.keepAccessTime(&n, f.inode.ModTime); err != nil {

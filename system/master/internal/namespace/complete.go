@@ -145,12 +145,13 @@ func (e *Evaluator) Complete(
 		}
 
 		n.Fingerprint, n.Writing = "", false
+		n.ChangeStamp = 0
 		n.Xattr = withContentXattrs(n.Xattr, op.Xattrs)
 		n.Persist = persistAfter(c.open.writeType)
 		completeProperties(e.m.Mounts(), c, op, &n)
 
 		if n.Persist == dfs.Persisted {
-			n = *asPersisted(&n, r.Stored.Fingerprint)
+			n = *asPersisted(&n, r.Stored)
 			recordOverwritten(before, &n, r.Stored)
 		} else if err := e.deferPersist(&r, before, &n, cmp.Or(c.open.atomic.GetPath(), op.Path)); err != nil {
 			return err
@@ -391,13 +392,7 @@ func (t *txn) abandon(n *inodestore.Inode, open openWrite) {
 	}
 
 	if n.Version == 0 {
-		t.drop(n)
-		// Update the parent's modification time only if the parent still exists. A removed
-		// directory must not get a new record.
-		if dir, err := inodeByID(t.e.view, t.e.view.Record, n.Parent); (err == nil && dir != nil) ||
-			n.Parent == dfs.RootID {
-			t.touch(n.Parent)
-		}
+		t.dropUnfinished(n)
 		return
 	}
 
@@ -406,6 +401,17 @@ func (t *txn) abandon(n *inodestore.Inode, open openWrite) {
 	after.Writing = false
 	t.putInode(&after)
 	t.reindex(n, &after)
+}
+
+// dropUnfinished removes a file whose first write has been abandoned.
+func (t *txn) dropUnfinished(n *inodestore.Inode) {
+	t.drop(n)
+	// Update the parent's modification time only if the parent still exists. A removed directory
+	// must not get a new record.
+	if dir, err := inodeByID(t.e.view, t.e.view.Record, n.Parent); (err == nil && dir != nil) ||
+		n.Parent == dfs.RootID {
+		t.touch(n.Parent)
+	}
 }
 
 // unfinished reports n's open version to the OnUnfinished callback once the transaction is applied.

@@ -272,7 +272,7 @@ func (t *txn) newFile(
 	}
 	if !op.Empty {
 		t.putInode(n)
-		t.beginWrite(r, n, dfs.WriteType(op.WriteType))
+		t.beginWrite(r, n, op)
 		return n
 	}
 
@@ -305,9 +305,11 @@ func (t *txn) putOpenWrite(id dfs.InodeID, w openWrite) {
 }
 
 // beginWrite records r as the writer of n.LastVersion, and returns that version as the result.
-func (t *txn) beginWrite(r *Request, n *inodestore.Inode, w dfs.WriteType) {
+func (t *txn) beginWrite(r *Request, n *inodestore.Inode, op *proto.CreateFile) {
+	mayRemove := isUnwritten(n) && (r.super() || r.Identity.User == n.Owner)
 	t.putOpenWrite(n.ID, openWrite{
-		location: location{n.Parent, n.Name}, version: n.LastVersion, session: r.Session, writeType: w,
+		location: location{n.Parent, n.Name}, version: n.LastVersion, session: r.Session,
+		writeType: dfs.WriteType(op.WriteType), provisional: op.Provisional && mayRemove,
 	})
 	t.result.inode, t.result.version = n.ID, n.LastVersion
 }
@@ -342,6 +344,6 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 	}
 
 	t.putInode(&n)
-	t.beginWrite(r, &n, dfs.WriteType(op.WriteType))
+	t.beginWrite(r, &n, op)
 	return &n, nil
 }

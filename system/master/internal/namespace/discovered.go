@@ -173,7 +173,7 @@ func (t *txn) yieldToStore(
 		return t.persistParents(n)
 	}
 
-	stored := asPersisted(n, "")
+	stored := asPersisted(n, &ufs.Entry{})
 	t.putInode(stored)
 	t.reindex(n, stored)
 	t.e.newFiles.endPublish(n.ID)

@@ -54,6 +54,7 @@ func Differs(n *inodestore.Inode, e *ufs.Entry) bool {
 	}
 
 	return n.Target != e.Symlink || n.Fingerprint != e.Fingerprint || n.Length != e.Size ||
+		MayBeRewritten(n, e) || lacksChangeStamp(n, e) ||
 		n.StorageClass != e.StorageClass || syncedProperties(n, e) != nil
 }
 

@@ -163,7 +163,7 @@ func (e *Evaluator) SetPersisted(
 			return err
 		}
 
-		after := *asPersisted(n, stored.Fingerprint)
+		after := *asPersisted(n, &stored)
 		recordStored(&after, &stored)
 		t.putInode(&after)
 		t.reindex(n, &after)
@@ -179,11 +179,12 @@ func (e *Evaluator) SetPersisted(
 	return t.Wait(ctx)
 }
 
-// asPersisted returns a copy of the file n that is in the under store with the given fingerprint.
-func asPersisted(n *inodestore.Inode, fingerprint string) *inodestore.Inode {
+// asPersisted returns a copy of the file n that is in the under store as stored.
+func asPersisted(n *inodestore.Inode, stored *ufs.Entry) *inodestore.Inode {
 	after := *n
 	after.Persist = dfs.Persisted
-	after.Fingerprint = fingerprint
+	after.Fingerprint = stored.Fingerprint
+	after.ChangeStamp = stored.ChangeStamp
 	after.Unpublished, after.OverwriteUnconfirmed = false, false
 	after.Replaces = ""
 	after.Writer = ""

@@ -57,6 +57,8 @@ type openWrite struct {
 	version   uint64
 	session   dfs.SessionID
 	writeType dfs.WriteType
+	// provisional is CreateFile.provisional. It is encoded as provisionalBit in the write type.
+	provisional bool
 	// atomic is the operation that began an atomic write. Such a write has no location, and is
 	// encoded with the parent 0 and the operation in place of the name.
 	atomic *proto.CreateFile
@@ -64,6 +66,8 @@ type openWrite struct {
 	// those, so the key has the version too. It is not encoded in the value.
 	reserved bool
 }
+
+const provisionalBit = 0x80
 
 // key returns the key of w, which is a write of the inode id.
 func (w openWrite) key(id dfs.InodeID) []byte {
@@ -80,6 +84,9 @@ func (w openWrite) encode() []byte {
 	dst = binary.AppendUvarint(dst, w.version)
 	dst = binary.AppendUvarint(dst, uint64(w.session))
 	dst = append(dst, byte(w.writeType))
+	if w.provisional {
+		dst[len(dst)-1] |= provisionalBit
+	}
 	dst = binary.AppendUvarint(dst, uint64(w.parent))
 	if w.atomic != nil {
 		op, _ := w.atomic.MarshalVT() // It cannot fail.
@@ -94,6 +101,8 @@ func decodeOpenWrite(b []byte) (openWrite, error) {
 	w := openWrite{
 		version: d.uvarint(), session: dfs.SessionID(d.uvarint()), writeType: dfs.WriteType(d.byte()),
 	}
+	w.provisional = w.writeType&provisionalBit != 0
+	w.writeType &^= provisionalBit
 	w.parent = dfs.InodeID(d.uvarint())
 	if w.parent != 0 {
 		w.name = string(d.b)

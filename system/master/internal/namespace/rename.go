@@ -55,6 +55,7 @@ func (e *Evaluator) Rename(
 		moved.Name = to.Name()
 		if r.Stored != nil {
 			moved.Fingerprint = r.Stored.Fingerprint
+			moved.ChangeStamp = r.Stored.ChangeStamp
 		}
 
 		if moved.IsDir() {

@@ -380,11 +380,18 @@ func (t *txn) abandonOf(session dfs.SessionID, f dfs.FileVersion) error {
 		return err
 	}
 	n, err := open.inode(t.e.view, f.Inode)
-	if err == nil && n != nil {
-		probeAbandoned.Reached(t.e.h)
+	if err != nil || n == nil {
+		return err
+	}
+
+	probeAbandoned.Reached(t.e.h)
+	if open.provisional && isUnwritten(n) { // An empty file would look like a result.
+		t.deleteRecord(inodestore.TableOpenWrite, open.key(n.ID))
+		t.dropUnfinished(n)
+	} else {
 		t.abandon(n, open)
 	}
-	return err
+	return nil
 }
 
 var (

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -206,8 +207,8 @@ func (t *txn) syncGoneDirectory(parent, n *inodestore.Inode, entry SyncEntry, di
 }
 
 // refresh updates n, which is in dir, from entry and reports whether anything changed. A different
-// fingerprint or size creates a new version, unless the size is negative, which means that the
-// content is unknown.
+// fingerprint, change stamp or size creates a new version, unless the size is negative, which means
+// that the content is unknown.
 //
 // If n is a directory that existed only in the namespace, refresh marks it as persisted but not
 // loaded, because another program may have added entries in the store.
@@ -219,8 +220,13 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 		changed = true
 	}
 
-	sameContent := !n.IsDir() && n.Fingerprint == entry.Fingerprint && n.Length == entry.Size
+	sameFingerprint := !n.IsDir() && n.Fingerprint == entry.Fingerprint && n.Length == entry.Size
+	sameContent := sameFingerprint && !MayBeRewritten(n, &entry)
 	if sameContent && adoptProperties(&after, &entry) {
+		changed = true
+	}
+	if sameContent && lacksChangeStamp(n, &entry) {
+		after.ChangeStamp = entry.ChangeStamp
 		changed = true
 	}
 
@@ -233,11 +239,18 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 
 	t.startStoredVersion(n, &after)
 	after.Length = entry.Size
-	after.ModTime = entry.ModTime
 	after.Fingerprint = entry.Fingerprint
+	after.ChangeStamp = entry.ChangeStamp
 	after.StorageClass = entry.StorageClass
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
-	after.Xattr = withContentXattrs(after.Xattr, nil)
+	if sameFingerprint { // The file keeps a time that only the namespace has, as after a chmod.
+		after.Xattr = withContentXattrs(after.Xattr, map[string][]byte{
+			dfs.RewrittenXattr: strconv.AppendUint(nil, uint64(entry.ChangeStamp), 16),
+		})
+	} else {
+		after.ModTime = entry.ModTime
+		after.Xattr = withContentXattrs(after.Xattr, nil)
+	}
 
 	// Another file may have taken the name after the backup.
 	if mount, _ := t.e.m.Mounts().Resolve(dir); mount != nil && n.Version <= mount.Hold.LastVersion {
@@ -247,6 +260,17 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 	t.effects = append(t.effects, effect{kind: effectPutInode, inode: &after, replaces: n})
 	t.reindex(n, &after)
 	return true
+}
+
+// MayBeRewritten reports whether another program may have rewritten the file n in place, although e
+// has its fingerprint.
+func MayBeRewritten(n *inodestore.Inode, e *ufs.Entry) bool {
+	return n.ChangeStamp != 0 && e.ChangeStamp != 0 && n.ChangeStamp != e.ChangeStamp
+}
+
+// lacksChangeStamp reports whether n has yet to learn the change stamp of its entry e.
+func lacksChangeStamp(n *inodestore.Inode, e *ufs.Entry) bool {
+	return n.ChangeStamp == 0 && e.ChangeStamp != 0
 }
 
 // HasStoredData reports whether n is a file whose data is in its under store, and may be cached.
@@ -375,6 +399,7 @@ func fromStore(
 
 	n.Length = max(entry.Size, 0)
 	n.Fingerprint = entry.Fingerprint
+	n.ChangeStamp = entry.ChangeStamp
 	n.HashScope = from.hashScope
 	n.StorageClass = entry.StorageClass
 	n.BlockSize = dfs.DefaultBlockSizeBytes

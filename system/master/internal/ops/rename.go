@@ -206,6 +206,7 @@ func renameLocked(
 		record.Overwrites = !at.Mount.POSIX && record.Replaces != "" && namespace.MayOverwrite(source, target)
 	}
 
+	unchanged := false
 	if at.Mount.POSIX && (source.IsDir() || source.Persist == dfs.Persisted) {
 		// A file system does not report its progress. If it is down already, fail instead of
 		// waiting.
@@ -214,12 +215,13 @@ func renameLocked(
 			return nil, dfs.Wrap(err, "rename in the under store", string(from))
 		}
 		record.DirectoryID = entry.DirectoryID
+		unchanged = entry.ChangeStamp != 0 && !namespace.MayBeRewritten(source, &entry)
 	}
 
 	if err := c.Evaluator.BeginRename(c.Ctx, r.Lock, record); err != nil {
 		return nil, err
 	}
-	return (&storeRename{c: c, r: r, record: record}).run()
+	return (&storeRename{c: c, r: r, record: record, unchanged: unchanged}).run()
 }
 
 // fingerprintInStore returns the fingerprint of the object at the location of the file n, or "" if

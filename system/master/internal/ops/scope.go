@@ -19,9 +19,10 @@ func (s *spec) withinScope(scope dfs.Scope, op *proto.Operation) bool {
 
 	path := s.path(op)
 	switch m := s.message(op).(type) {
-	case *proto.OpenSession, *proto.KeepAlive, *proto.ListWorkers, *proto.NoteAccess, *proto.LocateFiles:
+	case *proto.OpenSession, *proto.KeepAlive, *proto.CloseSession,
+		*proto.ListWorkers, *proto.NoteAccess, *proto.LocateFiles:
 		return true
-	case *proto.ListStatus, *proto.ListLocks, *proto.GetUsage, *proto.LoadProperties:
+	case *proto.ListStatus, *proto.ListLocks, *proto.GetUsage, *proto.LoadProperties, *proto.CheckOverwrite:
 		return is(scope.Contains, path)
 	case *proto.ListSnapshots:
 		named := dfs.CheckName(m.Name) == nil

@@ -27,3 +27,8 @@ func keepAlive(ctx context.Context, c *call, r namespace.Request, _ *proto.KeepA
 	}
 	return &proto.Result{Session: uint64(r.Session)}, nil
 }
+
+// closeSession ends the caller's session.
+func closeSession(ctx context.Context, c *call, r namespace.Request, _ *proto.CloseSession) (*proto.Result, error) {
+	return &proto.Result{}, c.Evaluator.CloseSession(ctx, r.Session)
+}

@@ -56,6 +56,9 @@ type storeRename struct {
 	// inherited is set if an earlier leader began the rename. Its copy is repeated on any mount,
 	// because a failover must not fail the rename.
 	inherited bool
+	// unchanged is set if the source is a file that had its known change stamp just before.
+	unchanged bool
+	renamed   *ufs.Entry // that file after the rename, which has changed its stamp; may be nil
 
 	mu     sync.Mutex
 	copies []namespace.FingerprintChange // of the files that the namespace has
@@ -181,6 +184,12 @@ func (s *storeRename) move(ctx context.Context, at understore.Location, target s
 	if ufs.IsRenameRefusal(err) || dfs.IsKind(err, dfs.PermissionDenied) {
 		s.progress.Started = false
 	}
+
+	if err == nil && s.unchanged {
+		if e, err := at.Store.Stat(ctx, target); err == nil { // Otherwise the file is fetched again.
+			s.renamed = &e
+		}
+	}
 	return err
 }
 
@@ -286,6 +295,8 @@ func (s *storeRename) commit(copied *ufs.Entry) error {
 
 	if source != nil && source.IsDir() {
 		c.Stores.Syncer.MarkMoved(record.To)
+	} else if source != nil && s.renamed != nil && s.renamed.Fingerprint == source.Fingerprint {
+		r.Stored = s.renamed
 	} else if changes := s.takeCopies(); source != nil && len(changes) > 0 {
 		if last := changes[len(changes)-1]; last.Before == source.Fingerprint {
 			r.Stored = &ufs.Entry{Fingerprint: last.After}

@@ -43,6 +43,7 @@ func operations() []spec {
 
 		{handler: mutation((*op).GetOpenSession, openSession), roles: clients},
 		{handler: mutation((*op).GetKeepAlive, keepAlive), roles: clients, blocks: true, unqueued: true},
+		{handler: mutation((*op).GetCloseSession, closeSession), roles: clients, blocks: true},
 		{handler: mutation((*op).GetLockFile, lockFile), roles: clients, symlinks: followNone},
 
 		{handler: pathMutation((*op).GetCreateFile, createFile), roles: clients, audit: mutates, needsSpace: true,
@@ -51,6 +52,8 @@ func operations() []spec {
 		{handler: mutation((*op).GetCompleteFile, completeFile), roles: clients, audit: mutates,
 			detached: always, claims: claimOfComplete},
 		{handler: mutation((*op).GetAbandonFile, abandonFile), roles: clients, audit: mutates},
+		{handler: pathMutation((*op).GetCheckOverwrite, checkOverwrite), roles: clients,
+			blocks: true, symlinks: followNone},
 		{handler: pathMutation((*op).GetMakeDirectory, makeDirectory), roles: clients, audit: mutates, needsSpace: true,
 			exclusive: makesNewDirectory, detached: always, claims: claimOfMkdir, symlinks: symlinksOfMkdir},
 		{handler: mutation((*op).GetRename, rename), roles: clients, audit: mutates, needsSpace: true,

@@ -93,8 +93,9 @@ func (p *Persister) MayPrecedeFiles(pub Publication) bool {
 	return pub.Rank != ufs.RankData && !p.isAlone(&barrier{Publication: pub, replaces: true})
 }
 
-// AwaitFiles blocks until the queued files that must precede pub are persisted. It returns
-// UnderStore if one of them keeps failing. The caller must hold no path lock.
+// AwaitFiles blocks until the queued files that must precede pub are persisted. If one of them
+// keeps failing, it returns UnderStore, or StoreUnavailable in an outage. The caller must hold no
+// path lock.
 func (p *Persister) AwaitFiles(ctx context.Context, pub Publication) error {
 	b := &barrier{Publication: pub, replaces: true, done: p.Host.NewEvent(), awaited: true}
 	p.mu.Lock()
@@ -344,9 +345,22 @@ func (p *Persister) settle(b *barrier) {
 	case !b.isFailing():
 		b.firstFailed = now
 	case b.awaited && !retrying && now.Sub(b.firstFailed) >= maxFailingWait:
-		b.err = dfs.Errorf(dfs.UnderStore, "publish", string(b.Path), "it must follow %s", describeFailure(b.dir()))
+		b.err = p.errBlocked(b)
 		b.done.Set()
 	}
+}
+
+// errBlocked returns the error for the mutation at b, whose blocker keeps failing. After an outage
+// the client tries again, as for any other call. The caller holds p.mu.
+func (p *Persister) errBlocked(b *barrier) error {
+	err := &dfs.Error{
+		Kind: dfs.UnderStore, Op: "publish", Path: string(b.Path), Detail: "it must follow " + describeFailure(b.dir()),
+	}
+	if state := p.attempts[b.blocker.Inode.ID]; (state != nil && state.outage) || p.stores.Hangs(b.blocker.Path) {
+		err.Kind = dfs.StoreUnavailable
+		err.RetryAfter = ufs.OutagePause
+	}
+	return err
 }
 
 // hasFailed reports whether a queued file has met an obstacle, and whether a worker is uploading it

@@ -78,6 +78,7 @@ type attempt struct {
 	behindSince time.Time
 	round       uint64 // the last pass over the queue in which the file was seen
 	problem     string // why it is not persisted yet
+	outage      bool   // the last attempt has failed because the under store was away
 	searched    bool   // the workers were asked to report the file
 
 	rival *rivalError // the error of the last attempt, if it was a conflict

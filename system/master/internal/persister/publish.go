@@ -108,6 +108,7 @@ func (p *Persister) endAttempt(res *proto.PersistResult, err error) {
 
 	state.failures++
 	state.problem = err.Error()
+	state.outage = ufs.IsOutage(err)
 	state.rival, _ = errors.AsType[*rivalError](err)
 	backoff := min(persistBackoffMin<<min(state.failures-1, 10), persistBackoffMax)
 	state.until = p.Host.Now().Add(backoff)

@@ -135,6 +135,7 @@ func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, ent
 			entry.Mode = now.Mode
 			entry.Owner = now.Owner
 			entry.Group = now.Group
+			entry.ChangeStamp = now.ChangeStamp
 		}
 	}
 
@@ -158,6 +159,7 @@ func (at Location) ApplyAttributes(ctx context.Context, n *inodestore.Inode, ent
 
 	now, err := at.Store.Stat(ctx, at.Rel) // Read the mode back, because some file systems ignore chmod.
 	entry.Mode = now.Mode
+	entry.ChangeStamp = now.ChangeStamp
 	return entry, dfs.Wrap(err, op, at.Rel)
 }
 

@@ -90,7 +90,8 @@ func (m *Manager) SyncIfReachable(ctx context.Context, probe, p dfs.Path) bool {
 
 		n, _, _, _ := m.State.Peek(probe)
 		same := n != nil && err == nil && entry.Fingerprint == n.Fingerprint &&
-			(n.Fingerprint == "" || entry.Size == n.Length) && !namespace.AttributesChanged(n, entry)
+			(n.Fingerprint == "" || entry.Size == n.Length) && !namespace.AttributesChanged(n, entry) &&
+			!namespace.MayBeRewritten(n, &entry)
 		if same || (n == nil && err != nil) {
 			return nil
 		}
