@@ -87,6 +87,7 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	}
 
 	if !o.Supervisor.Resuming() {
+		m.endDeadSessions()
 		err = m.mount()
 	} else if err = m.resume(); err != nil {
 		// Make the supervisor close the connection. Otherwise the next daemon would try to resume
@@ -102,6 +103,22 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	m.fs.Start(m.untilDone())
 	m.passthroughErr = m.enablePassthrough()
 	return m, nil
+}
+
+// endSessionsTimeout limits endDeadSessions. The sessions that it leaves expire on their own.
+const endSessionsTimeout = 10 * time.Second
+
+// endDeadSessions has the cluster remove the files that killed mounts with the same staging
+// directory have created, but never flushed.
+func (m *Mounted) endDeadSessions() {
+	ctx, cancel := context.WithTimeout(context.Background(), endSessionsTimeout)
+	defer cancel()
+
+	c := fuseclient.For(m.client)
+	staging.EndDeadSessions(disk.Real, m.options.StagingDir, c.ClusterPin().Cluster().ID, func(id dfs.SessionID) bool {
+		err := c.CloseSession(ctx, id)
+		return err == nil || dfs.IsKind(err, dfs.PermissionDenied) // Other credentials can never end it.
+	})
 }
 
 // untilDone returns a context that ends with the connection.
@@ -289,20 +306,16 @@ func (m *Mounted) mount() (err error) {
 // warnOfLocalFiles logs where this machine has files that may have been meant for the cluster.
 func (m *Mounted) warnOfLocalFiles() {
 	o := m.options
-	if count, bytes := staging.CountUnsent(disk.Real, o.StagingDir); count > 0 {
+	if u := staging.CountUnsent(disk.Real, o.StagingDir); u.Count > 0 {
 		o.Log.Warn("an earlier FUSE mount has left writes that did not reach the cluster; "+
-			"copy what you need, and remove them", "at", o.StagingDir, "files", count, "bytes", bytes)
+			"copy what you need, and remove them", "at", o.StagingDir, "files", u.Count, "bytes", u.Bytes)
 	}
 }
 
-// StagingProblems describes the unsent files in a staging directory, which may be in use.
-func StagingProblems(dir string) []string {
-	count, _ := staging.CountUnsent(disk.Real, dir)
-	if count == 0 {
-		return nil
-	}
-	return []string{fmt.Sprintf("%s has %d file(s) with writes that did not reach the store: "+
-		"copy what you need, and remove them", dir, count)}
+// CountUnsent returns the number of files in a staging directory that hold writes which did not
+// reach the cluster. The directory may be in use.
+func CountUnsent(dir string) int64 {
+	return staging.CountUnsent(disk.Real, dir).Count
 }
 
 func (m *Mounted) handOverDevice() error {
@@ -352,9 +365,9 @@ func (m *Mounted) resume() error {
 // outageLogInterval is how often a mount checks for an outage, in order to log it.
 const outageLogInterval = 5 * time.Second
 
-// watchOutages logs outages of the masters and the under stores, and keeps the worker list ready
-// for one, until the kernel ends the connection. Requests must then stop waiting, or the daemon
-// could not exit.
+// watchOutages logs outages of the masters and the under stores, and keeps the lists of workers and
+// masters ready for one, until the kernel ends the connection. Requests must then stop waiting, or
+// the daemon could not exit.
 func (m *Mounted) watchOutages() {
 	c := fuseclient.For(m.client)
 	defer c.SetHard(false)
@@ -363,6 +376,7 @@ func (m *Mounted) watchOutages() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		_ = c.UpdateWorkers(ctx) // The next round tries again.
 		cancel()
+		m.options.Supervisor.SaveMasters(c.Masters())
 
 		select {
 		case <-m.conn.Disconnected():
@@ -407,12 +421,6 @@ func (m *Mounted) serve() error {
 
 // Options returns the options of the mount, with the defaults filled in.
 func (m *Mounted) Options() Options { return m.options }
-
-// UnsentFiles returns the number of files in the staging directory whose upload has failed.
-func (m *Mounted) UnsentFiles() int64 {
-	count, _ := staging.CountUnsent(disk.Real, m.options.StagingDir)
-	return count
-}
 
 // Passthrough returns nil if passthrough is enabled, or else the reason why it is not.
 func (m *Mounted) Passthrough() error { return m.passthroughErr }

@@ -86,7 +86,7 @@ func copyIsAnothers(t *testing.T, f *testFS, file *fuse.CreateOut) {
 	f.Release(nil, &fuse.ReleaseIn{Fh: file.Fh})
 	other := f.create(t, "other", syscall.O_RDWR)
 	wantStatus(t, fuse.OK, f.write(other.Fh, 0, "secret"))
-	if copies, _ := filepath.Glob(f.Files.Staging.Path + "/[a-z]*"); len(copies) != 1 {
+	if copies, _ := filepath.Glob(f.Files.Staging.Path + "/*.staged"); len(copies) != 1 {
 		t.Fatalf("the file was not used again: %v", copies)
 	}
 

@@ -41,8 +41,9 @@ type Description struct {
 	Log        string `json:"log"`        // "" unless the daemon logs to a file
 	Supervisor int    `json:"supervisor"` // its process ID, or 0
 
+	Masters []string `json:"masters"` // the configured ones, and those that the daemon has learned
+
 	// These are the daemon's settings of the same names. The paths are absolute.
-	Masters   []string `json:"masters"`
 	Certs     string   `json:"certs"`
 	Cluster   string   `json:"cluster"`
 	TokenFile string   `json:"tokenFile"`
@@ -52,6 +53,12 @@ type Description struct {
 
 // Standalone reports whether the daemon runs its own master and worker.
 func (d Description) Standalone() bool { return d.CacheDir != "" }
+
+// UnsentProblem describes the unsent files in a staging directory.
+func UnsentProblem(stagingDir string, files int64) string {
+	return fmt.Sprintf("%s has %d file(s) with writes that did not reach the store: "+
+		"copy what you need, and remove them", stagingDir, files)
+}
 
 // Usage describes the cache of a mount, and the files that are not in the store yet.
 type Usage struct {

@@ -34,7 +34,7 @@ const (
 type Server struct {
 	listener    *net.UnixListener
 	shared      bool
-	description Description
+	description func() Description
 	usage       func(context.Context) Usage
 	unmounted   atomic.Bool
 	watchers    atomic.Int32
@@ -45,9 +45,11 @@ type Server struct {
 	outcome Outcome // set before running ends
 }
 
-// Serve starts to answer requests about the mount at d.Point, which must be absolute and have no
-// symbolic links. It calls usage concurrently. The caller must call Close.
-func Serve(d Description, usage func(context.Context) Usage) (*Server, error) {
+// Serve starts to answer requests about the mount at the description's Point, which must be
+// absolute and have no symbolic links. It calls both functions concurrently. The caller must call
+// Close.
+func Serve(description func() Description, usage func(context.Context) Usage) (*Server, error) {
+	d := description()
 	table, err := ReadTable()
 	if err != nil {
 		return nil, err
@@ -57,10 +59,10 @@ func Serve(d Description, usage func(context.Context) Usage) (*Server, error) {
 	if m == nil || m.Point != d.Point {
 		return nil, dfs.Errorf(dfs.NotFound, "find the FUSE mount", d.Point, "it is not in the mount table")
 	}
-	return serve(m, d, usage)
+	return serve(m, description, usage)
 }
 
-func serve(m *Mount, d Description, usage func(context.Context) Usage) (*Server, error) {
+func serve(m *Mount, d func() Description, usage func(context.Context) Usage) (*Server, error) {
 	// The time lets clients try the newest daemon first.
 	name := fmt.Sprintf("%s%016x-%s", m.socketPrefix(), time.Now().UnixNano(), rand.Text())
 	listener, err := net.ListenUnix("unix", &net.UnixAddr{Name: name})
@@ -116,7 +118,7 @@ func (s *Server) answer(conn *net.UnixConn, owner bool) {
 
 	var reply Reply
 	send := func() {
-		reply.Description = s.description
+		reply.Description = s.description()
 		reply.Unmounted = s.unmounted.Load()
 		_ = conn.SetWriteDeadline(time.Now().Add(ioTimeout))
 		_ = json.NewEncoder(conn).Encode(reply) // The client may have left.

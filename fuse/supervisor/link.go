@@ -24,7 +24,8 @@ type Link struct {
 	// that the supervisor holds then no longer match the recovery state.
 	OnFailure func()
 
-	socket *os.File
+	socket  *os.File
+	masters *os.File // see mastersVariable
 }
 
 // Inherit returns the link described by the environment, or nil if the process has no supervisor.
@@ -37,6 +38,7 @@ func Inherit(environ []string) (*Link, error) {
 				return nil, dfs.Errorf(dfs.Unavailable, "mount", "",
 					"inherit the supervisor's files: %v: use --restart=false to run without a supervisor", err)
 			}
+			l.masters = inheritMasters(environ)
 			return l, nil
 		}
 	}

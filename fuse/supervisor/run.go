@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"syscall"
 	"time"
 
@@ -57,9 +56,6 @@ func (e ExitError) Error() string { return fmt.Sprintf("exit code %d", int(e)) }
 // directory. Only root can replace a mount without exposing that directory, so for other users Run
 // returns an error instead.
 func Run(ctx context.Context, h host.Host, d Daemon) error {
-	runtime.LockOSThread() // Pdeathsig fires when the thread that started the child exits
-	defer runtime.UnlockOSThread()
-
 	var s Supervisor
 	defer s.Reset()
 
@@ -108,13 +104,14 @@ func Run(ctx context.Context, h host.Host, d Daemon) error {
 }
 
 // runOnce runs one daemon until it exits. The daemon usually gets its own process group, so that it
-// receives terminal signals only through the supervisor.
+// receives terminal signals only through the supervisor. It outlives a supervisor that is killed,
+// because an unmount would send the writes of running programs to the local disk.
 func (s *Supervisor) runOnce(ctx context.Context, d Daemon) error {
 	cmd := exec.CommandContext(ctx, d.Path, d.Args...)
 	cmd.Env = d.Env
 	cmd.Stdout = d.Stdout
 	cmd.Stderr = d.Stderr
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !d.KeepProcessGroup, Pdeathsig: syscall.SIGTERM}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: !d.KeepProcessGroup}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	wait, err := s.Start(cmd)
 	if err != nil {

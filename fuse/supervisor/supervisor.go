@@ -49,6 +49,8 @@ type Supervisor struct {
 
 	// These record that a daemon has sent their keys. Reset does not clear them.
 	noRestart, startFailed bool
+
+	masters *os.File // see mastersVariable; Reset keeps it
 }
 
 // CanResume reports whether the next daemon will resume an existing mount.
@@ -61,7 +63,7 @@ func (s *Supervisor) Reset() {
 		_ = file.Close()
 	}
 	_ = s.memory.Close()
-	*s = Supervisor{startFailed: s.startFailed, noRestart: s.noRestart}
+	*s = Supervisor{startFailed: s.startFailed, noRestart: s.noRestart, masters: s.masters}
 }
 
 // Start starts a daemon. The caller must call wait, which is like cmd.Wait but can also return
@@ -89,7 +91,11 @@ func (s *Supervisor) Start(cmd *exec.Cmd) (wait func() error, err error) {
 	}
 
 	cmd.Env = append(cmd.Environ(), keysVariable+"="+strings.Join(keys, " "))
-	if err := cmd.Start(); err != nil {
+	err = s.passMasters(cmd)
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
 		return nil, errors.Join(err, unix.Close(pair[0]))
 	}
 

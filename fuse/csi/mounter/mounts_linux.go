@@ -161,10 +161,5 @@ func statfs(point string) (Usage, error) {
 // checkUnsent returns NoSpace if the files that failed uploads have left on this node use more
 // space than the disk has free. They outlive their volumes, so per-volume limits do not bound them.
 func (s *store) checkUnsent() error {
-	var total int64
-	for _, dir := range s.list("staging") {
-		_, bytes := staging.CountUnsent(disk.Real, dir)
-		total += bytes
-	}
-	return staging.CheckDisk(disk.Real, filepath.Join(s.dir, "staging"), total)
+	return staging.CountUnsent(disk.Real, s.list("staging")...).CheckDisk(disk.Real, filepath.Join(s.dir, "staging"))
 }

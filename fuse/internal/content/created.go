@@ -18,10 +18,10 @@ func isUnwritten(s *dfs.FileStatus) bool {
 	return s.Version == 1 && s.Length == 0 && s.Persist != dfs.Persisted
 }
 
-// Created gives the file the write w, with which the open of h by a thread has created it as s. If
-// that open's flags had O_TRUNC or O_EXCL, the file's writes are not merged into bytes of another
-// client.
-func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags, thread uint32) {
+// Created gives the file the write w, with which the open of h by a thread has created it as s,
+// through c. If that open's flags had O_TRUNC or O_EXCL, the file's writes are not merged into bytes
+// of another client.
+func (h *Handle) Created(c *client.Client, s *dfs.FileStatus, w *client.Writer, flags, thread uint32) {
 	f := h.file
 	f.lock()
 	defer f.unlock()
@@ -41,8 +41,16 @@ func (h *Handle) Created(s *dfs.FileStatus, w *client.Writer, flags, thread uint
 		return
 	}
 
+	o.name.creator = c
+	f.holdName(w)
+}
+
+// holdName gives the write w of the unwritten file to its flusher. changing is held.
+func (f *File) holdName(w *client.Writer) {
+	f.open.name.session = f.env.noteSession()
+
 	// Without staging space, the first write reports that. Another open may have come first.
-	if d, err := f.stage(0); err == nil && !d.dirty && f.BaseStatus().File() == s.File() {
+	if d, err := f.stage(0); err == nil && !d.flusher.HasWrite() && f.isProvisional() {
 		d.flusher.Created(w)
 	} else {
 		f.env.Host.Go("fuse abort", w.Abort)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/forebay/forebay/fuse/internal/flush"
+	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/merge"
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/client"
@@ -252,7 +253,10 @@ func (f *File) setAttempt(a merge.Attempt) {
 // setAside gives up unflushed changes, and leaves the copy in the staging directory, as an
 // unsent file. Handles that have made some of them return EIO from then on. The node becomes stale,
 // because its pages match no version. changing is held.
-func (f *File) setAside() {
+func (f *File) setAside() { f.setAsideFor(nil) }
+
+// setAsideFor is like setAside, but has the copy uploaded later, unless reservation is nil.
+func (f *File) setAsideFor(reservation *flush.Reservation) {
 	o, d := f.open, f.open.draft
 	for _, h := range f.allHandles() {
 		if h.wrote {
@@ -263,8 +267,8 @@ func (f *File) setAside() {
 	o.writeFailed = true
 	if d.copy.Dropped() > 0 {
 		f.env.Log.Error("a file that exceeded the staging space did not reach the cluster", "file", f.name())
-	} else if path := f.preserve(d.copy); path != "" {
-		f.resendIfSafe(path)
+	} else if path := f.preserve(d.copy); path != "" && reservation != nil {
+		f.resend(path, reservation)
 	}
 
 	f.update(func() {
@@ -303,30 +307,33 @@ func (f *File) preserve(copy *staging.Copy) string {
 	return path
 }
 
-// resendIfSafe has the preserved copy at path uploaded later, if its flush may yet succeed. The
+// mayResend reports whether the file has changes whose flush may yet succeed after it is closed. The
 // locks that protected a file would be gone by then. changing is held.
-func (f *File) resendIfSafe(path string) {
-	d, s := f.open.draft, f.BaseStatus()
-	place, _ := f.open.locator.Place()
-	if !d.postponed || d.safety != safe || f.locks.used.Load() || place.Path == "" {
-		return
-	}
+func (f *File) mayResend() bool {
+	return f.isDirty() && f.open.draft.postponed && f.open.draft.safety == safe && !f.locks.used.Load()
+}
 
+// resend has the preserved copy at path uploaded later. changing is held.
+func (f *File) resend(path string, reservation *flush.Reservation) {
 	last := f.LastStatus()
 	to := staging.Destination{
-		Path: place.Path, Base: s.File(), Length: d.copy.Length(), ModTime: last.ModTime,
+		Base: f.BaseStatus().File(), Length: f.open.draft.copy.Length(), ModTime: last.ModTime,
 		Mode: last.PlainMode(), Group: last.Group,
 	}
 	if f.withdrawn {
 		to.Base = dfs.FileVersion{}
+		if parent, _ := f.env.Inodes.LastName(f.kernelNode()); parent.ID != inode.RootID {
+			to.Parent = f.env.Inodes.InodeOf(parent)
+		}
+
 		// The file would be created as this mount's user, and without an ACL.
 		if last.Owner != f.env.Client.Identity().User || dfs.ACLIn(last.Xattr, dfs.ACLXattr) != nil {
 			return
 		}
 	}
 
-	if err := f.env.resender.Add(path, to); err != nil {
-		f.env.Log.Error("an unsent file will not be uploaded", "file", place.Path, "at", path, "error", err)
+	if err := reservation.Fill(path, to); err != nil {
+		f.env.Log.Error("an unsent file will not be uploaded", "file", f.name(), "at", path, "error", err)
 	}
 }
 

@@ -90,6 +90,7 @@ func NewEnv(cfg Config) *Env {
 func (e *Env) Start(ctx context.Context) {
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
+	e.every(ctx, 5*time.Second, "fuse new files", (*File).renewName)
 	e.every(ctx, time.Second, "fuse followers", (*File).extendBacking)
 	e.every(ctx, time.Second, "fuse backing files", func(f *File) {
 		f.ReleaseBackingIfDue(e.Host.Now())
@@ -100,6 +101,16 @@ func (e *Env) Start(ctx context.Context) {
 // StartResending uploads unsent files until ctx ends.
 func (e *Env) StartResending(ctx context.Context) {
 	e.Host.Go("fuse resend", func() { e.resender.Run(ctx) })
+}
+
+// WithdrawUnsent calls flush.Resender.Withdraw for the directory with the given node.
+func (e *Env) WithdrawUnsent(dir uint64, pattern string) {
+	if !e.resender.HasPending() {
+		return
+	}
+	if path, err := e.Inodes.ChildPath(dir, pattern); err == nil {
+		e.resender.Withdraw(path.Parent(), path.Name())
+	}
 }
 
 // every calls fn for each active file once per interval.

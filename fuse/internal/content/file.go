@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/forebay/forebay/fuse/internal/flush"
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/locate"
 	"github.com/forebay/forebay/fuse/internal/recovery"
@@ -59,6 +60,7 @@ type openFile struct {
 	creator     uint32          // the thread that did so, or 0
 	emptied     dfs.FileVersion // the same as created, if it did so with O_TRUNC or O_EXCL
 	exclusive   dfs.FileVersion // the same, if it did so with O_EXCL
+	name        heldName        // set with created
 	writeFailed bool            // some data was refused or lost
 	lastAppend  appendResult
 	// flushedLength is the length after the last flush.
@@ -302,12 +304,7 @@ func (f *File) release(h *Handle) {
 	if f.removeHandle(h) {
 		return
 	}
-	if f.open.writeFailed || (f.isDirty() && f.open.draft.copy.Length() > 0) {
-		f.removeIfUnwritten()
-	}
-	if f.isDirty() {
-		f.setAside()
-	}
+	f.giveUpChanges()
 
 	o := f.open
 	f.mu.Lock()
@@ -324,6 +321,22 @@ func (f *File) release(h *Handle) {
 		f.save() // The record must not refer to a discarded copy.
 		o.base.Close()
 		o.draft.discard()
+	}
+}
+
+// giveUpChanges sets aside what a file's last flush has left unsent. changing is held.
+func (f *File) giveUpChanges() {
+	var reservation *flush.Reservation
+	if place, _ := f.open.locator.Place(); f.mayResend() && place.Path != "" {
+		reservation = f.env.resender.Reserve(place.Path) // Programs may look for the file once it is removed.
+		defer reservation.Release()
+	}
+
+	if f.open.writeFailed || (f.isDirty() && f.open.draft.copy.Length() > 0) {
+		f.removeIfUnwritten()
+	}
+	if f.isDirty() {
+		f.setAsideFor(reservation)
 	}
 }
 

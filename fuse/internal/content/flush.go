@@ -47,6 +47,10 @@ func (f *File) flush() error {
 
 	defer f.countIfLarge()()
 	published, err := f.open.draft.flusher.Flush(context.Background(), flushedFile{f})
+	if dfs.IsKind(err, dfs.Stale) && f.createAgain(context.Background()) {
+		published, err = f.open.draft.flusher.Flush(context.Background(), flushedFile{f})
+	}
+
 	if d := f.open.draft; d != nil {
 		d.postponed = flush.MaySucceedLater(err)
 	}
@@ -212,6 +216,7 @@ func (f *File) pending() flush.Pending {
 	d := f.open.draft
 	return flush.Pending{
 		Version: f.status.File(), Base: f.open.base, Copy: d.copy, Changes: &d.changes, ModTime: d.modTime,
+		Provisional: f.open.created == f.status.File() && isUnwritten(f.status),
 	}
 }
 
@@ -232,7 +237,9 @@ func (t flushedFile) Merge(s *dfs.FileStatus, concurrent bool) error {
 		return errors.Join(merge.ErrConflict, f.giveUpName())
 	}
 
-	err := f.merge(s, concurrent || f.replacesRivals(), showIfAllowed)
+	// In a directory store, another program's chmod makes a version with the same fingerprint.
+	onlyStamped := s.Xattr[dfs.RewrittenXattr] != nil && s.Fingerprint == f.BaseStatus().Fingerprint
+	err := f.merge(s, concurrent || onlyStamped || f.replacesRivals(), showIfAllowed)
 	if !errors.Is(err, merge.ErrConflict) {
 		return err
 	}

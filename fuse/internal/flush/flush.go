@@ -17,6 +17,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/fuse/internal/version"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/flow"
@@ -60,6 +61,17 @@ type Pending struct {
 	Copy    *staging.Copy
 	Changes *merge.Changes
 	ModTime time.Time
+	// Provisional is set if this mount has created the file, and the base is still that empty file.
+	Provisional bool
+}
+
+// writeOptions returns the options of a write that replaces base.
+func (p Pending) writeOptions(base dfs.FileVersion) []client.CreateOption {
+	o := []client.CreateOption{client.WithIfVersion(base)}
+	if p.Provisional {
+		o = append(o, fuseclient.Provisional())
+	}
+	return o
 }
 
 // Published describes the version that a flush has created.
@@ -82,8 +94,11 @@ type Flusher struct {
 	progress progress
 }
 
-// Created gives the Flusher the write with which the file has just been created.
+// Created gives the Flusher the open write of a new file.
 func (fl *Flusher) Created(w *client.Writer) { fl.opened = &upload{Writer: w, path: w.Status().Path} }
+
+// HasWrite reports whether the Flusher has begun a write, and has not ended it.
+func (fl *Flusher) HasWrite() bool { return fl.opened != nil || fl.liveStream() != nil }
 
 func (fl *Flusher) takeOpened() (u *upload) {
 	u, fl.opened = fl.opened, nil
@@ -246,7 +261,7 @@ func (f *flush) create(ctx context.Context, path dfs.Path, wait bool) (*client.W
 		base.Version = 0 // any version of this inode
 	}
 
-	o := []client.CreateOption{client.WithIfVersion(base)}
+	o := f.file.Pending().writeOptions(base)
 	if wait {
 		o = append(o, client.WithoutTakeover())
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"path"
 	"slices"
 	"sync"
 	"time"
@@ -48,6 +49,9 @@ func mayResend(err error) bool {
 
 // Resender uploads the unsent files that have a destination, also those of earlier mounts. It never
 // replaces anything but the version that a file was made from.
+//
+// A new file has no name while it waits, so a program that removes it only finds it missing, or
+// removes its neighbors. Such a file is therefore given up after either.
 type Resender struct {
 	Host    host.Host
 	Client  *client.Client
@@ -64,29 +68,58 @@ type resend struct {
 	cancel context.CancelFunc // ends the latest attempt; guarded by Resender.mu
 }
 
-// Add gives the unsent file at path a destination in this mount's cluster.
-func (r *Resender) Add(path string, to staging.Destination) error {
+// Reservation is the place of a file that is about to be set aside.
+type Reservation struct {
+	r *Resender
+	f *resend
+}
+
+// Reserve notes what happens to p from now on. The caller must call Release.
+func (r *Resender) Reserve(p dfs.Path) *Reservation {
+	return &Reservation{r, r.add(staging.Unsent{Destination: staging.Destination{Path: p}})}
+}
+
+// Fill has the unsent file uploaded to the reserved path, unless that has been superseded or
+// withdrawn since.
+func (v *Reservation) Fill(file string, to staging.Destination) error {
+	r := v.r
+	to.Path = v.f.Path
 	to.Cluster = r.cluster()
-	if err := r.Staging.SetDestination(path, to); err != nil {
+	if err := r.Staging.SetDestination(file, to); err != nil {
 		return err
 	}
 
-	r.add(staging.Unsent{Destination: to, File: path})
+	u := staging.Unsent{Destination: to, File: file}
+	r.mu.Lock()
+	wanted := r.pending[u.Path] == v.f
+	if wanted {
+		r.pending[u.Path] = &resend{Unsent: u, cancel: func() {}}
+	}
+	r.mu.Unlock()
+
+	if !wanted {
+		r.Staging.DropDestination(u)
+	}
 	return nil
 }
 
-func (r *Resender) add(u staging.Unsent) {
+// Release ends the reservation. It does nothing after Fill.
+func (v *Reservation) Release() { v.r.end(v.f) }
+
+func (r *Resender) add(u staging.Unsent) *resend {
+	f := &resend{Unsent: u, cancel: func() {}}
 	r.mu.Lock()
 	if r.pending == nil {
 		r.pending = map[dfs.Path]*resend{}
 	}
 	older := r.pending[u.Path]
-	r.pending[u.Path] = &resend{Unsent: u, cancel: func() {}}
+	r.pending[u.Path] = f
 	r.mu.Unlock()
 
-	if older != nil && older.File != u.File {
+	if older != nil && older.File != u.File && older.File != "" {
 		r.Staging.DropDestination(older.Unsent)
 	}
+	return f
 }
 
 // HasPending reports whether any file is yet to be uploaded.
@@ -103,8 +136,32 @@ func (r *Resender) Supersede(path dfs.Path) {
 	older := r.pending[path]
 	r.mu.Unlock()
 
-	if older != nil && r.end(older) {
-		r.Staging.DropDestination(older.Unsent)
+	if older != nil {
+		r.giveUp(older, errSuperseded)
+	}
+}
+
+var (
+	errSuperseded = errors.New("a program has written it again")
+	errRemoved    = errors.New("a program may have tried to remove it")
+)
+
+// Withdraw leaves the new files in dir whose names equal or match pattern to an operator, because a
+// program may want them gone. A shell passes a pattern on as a name if it has matched nothing.
+func (r *Resender) Withdraw(dir dfs.Path, pattern string) {
+	for _, f := range r.oldestFirst() {
+		matched, _ := path.Match(pattern, f.Path.Name()) // Not every name is a valid pattern.
+		if f.Base.Inode == 0 && f.Path.Parent() == dir && (matched || pattern == f.Path.Name()) {
+			r.giveUp(f, errRemoved)
+		}
+	}
+}
+
+// giveUp leaves f to an operator, if it is pending.
+func (r *Resender) giveUp(f *resend, why error) {
+	if r.end(f) && f.File != "" {
+		r.Staging.DropDestination(f.Unsent)
+		r.Log.Error("an unsent file will not be uploaded", "file", f.Path, "at", f.File, "error", why)
 	}
 }
 
@@ -134,9 +191,9 @@ func (r *Resender) Run(ctx context.Context) {
 		r.add(u)
 	}
 
-	for pause := minResendPause; r.Host.Sleep(ctx, pause) == nil; {
+	for pause := time.Duration(0); r.Host.Sleep(ctx, pause) == nil; {
 		if refused := r.sendAll(ctx); refused {
-			pause = min(2*pause, maxResendPause)
+			pause = min(2*max(pause, minResendPause), maxResendPause)
 		} else {
 			pause = minResendPause
 		}
@@ -157,7 +214,13 @@ func (r *Resender) sendAll(ctx context.Context) (refused bool) {
 		attempt, cancel := r.Host.WithCancel(ctx)
 		r.mu.Lock()
 		f.cancel = cancel
+		wanted := r.pending[f.Path] == f && f.File != ""
 		r.mu.Unlock()
+
+		if !wanted {
+			cancel()
+			continue
+		}
 
 		err := r.send(attempt, f.Unsent)
 		cancel()
@@ -171,9 +234,8 @@ func (r *Resender) sendAll(ctx context.Context) (refused bool) {
 			return false
 		case mayResend(err):
 			refused = refused || !isOutage(err)
-		case r.end(f):
-			r.Staging.DropDestination(f.Unsent)
-			r.Log.Error("an unsent file will not be uploaded", "file", f.Path, "at", f.File, "error", err)
+		default:
+			r.giveUp(f, err)
 		}
 	}
 	return refused
@@ -209,6 +271,14 @@ func (r *Resender) create(ctx context.Context, to staging.Destination) (*client.
 	modTime := client.WithModTime(to.ModTime)
 	if to.Base.Inode != 0 {
 		return r.Client.Create(ctx, string(to.Path), modTime, client.WithIfVersion(to.Base), client.WithoutTakeover())
+	}
+
+	dir, err := r.Client.Stat(ctx, string(to.Path.Parent()))
+	if err != nil {
+		return nil, err
+	}
+	if to.Parent != 0 && dir.ID != to.Parent {
+		return nil, dfs.Errorf(dfs.Stale, "create", string(to.Path), "its directory was removed or renamed")
 	}
 
 	w, err := r.Client.Create(ctx, string(to.Path), modTime, client.WithMode(to.Mode))

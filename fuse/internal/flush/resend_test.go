@@ -28,7 +28,7 @@ func testResendDuringUnmount(t *testing.T) {
 	}
 
 	r := Resender{Host: h, Client: c, Staging: dir, Log: slog.New(slog.NewTextHandler(t.Output(), nil))}
-	if err := r.Add(file, staging.Destination{Path: "/f", Length: 4, Mode: 0o600}); err != nil {
+	if err := r.Reserve("/f").Fill(file, staging.Destination{Length: 4, Mode: 0o600}); err != nil {
 		t.Fatal(err)
 	}
 

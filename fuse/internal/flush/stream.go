@@ -245,7 +245,7 @@ func (fl *Flusher) startStream(p Pending) {
 			defer opened.Abort()
 		}
 
-		s.upload, s.err = s.run(c, p.Version)
+		s.upload, s.err = s.run(c, p)
 		if s.err != nil {
 			s.cancel()
 			if _, _, drained := s.nextStep(); drained != nil {
@@ -256,8 +256,8 @@ func (fl *Flusher) startStream(p Pending) {
 }
 
 // run uploads each step until the stream is stopped, fails or is canceled.
-func (s *stream) run(c *client.Client, base dfs.FileVersion) (*upload, error) {
-	w, err := c.Create(s.ctx, string(s.path), client.WithIfVersion(base), client.WithoutTakeover())
+func (s *stream) run(c *client.Client, p Pending) (*upload, error) {
+	w, err := c.Create(s.ctx, string(s.path), append(p.writeOptions(p.Version), client.WithoutTakeover())...)
 	if err != nil {
 		return nil, err
 	}

@@ -79,7 +79,7 @@ func (fs *FS) Create(_ <-chan struct{}, in *fuse.CreateIn, name string, out *fus
 		return fs.Errno(err)
 	}
 	if created {
-		h.Created(s, w, in.Flags, in.Pid)
+		h.Created(c, s, w, in.Flags, in.Pid)
 		w = nil
 	}
 

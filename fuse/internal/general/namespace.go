@@ -59,6 +59,15 @@ func (fs *FS) replyCreated(
 	return fs.Resolve(header, name, out)
 }
 
+// Lookup implements fuse.RawFileSystem.
+func (fs *FS) Lookup(cancel <-chan struct{}, header *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
+	status := fs.FS.Lookup(cancel, header, name, out)
+	if status == fuse.ENOENT {
+		fs.Files.WithdrawUnsent(header.NodeId, name)
+	}
+	return status
+}
+
 // Mkdir implements fuse.RawFileSystem.
 func (fs *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.EntryOut) fuse.Status {
 	in.Mode |= syscall.S_IFDIR
@@ -202,6 +211,8 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 	if err != nil {
 		return err
 	}
+
+	fs.Files.WithdrawUnsent(header.NodeId, "*") // The program may be emptying the directory.
 
 	c := fs.Callers.Client(header.Caller)
 	at := inode.Dentry{Parent: header.NodeId, Name: name}

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/fuse/internal/inode"
 	"github.com/forebay/forebay/fuse/internal/metadata"
 	"github.com/forebay/forebay/system/client"
+	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/flow"
 )
@@ -34,6 +35,10 @@ func (fs *FS) Open(_ <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut) fuse.S
 	r, err := fs.openRequest(in.Caller, n, in.Flags, !synced)
 	if err != nil {
 		return fs.refuse(in.Caller, n, err)
+	}
+
+	if err := fs.checkOverwrite(in.Caller, r); err != nil {
+		return fs.Errno(err)
 	}
 
 	h, err := fs.open(&in.InHeader, r, out)
@@ -77,6 +82,27 @@ func (fs *FS) syncBeforeWrite(caller fuse.Caller, n *inode.Node) bool {
 	// During an outage, the flush finds any change.
 	_, err = fs.Callers.Client(caller).Stat(ctx, string(path), client.WithSyncInterval(0))
 	return err == nil || dfs.IsKind(err, dfs.NotFound)
+}
+
+// checkOverwrite refuses to open a file for writing while another program writes it in a directory
+// store. The flush would be refused too, but a shell ignores that error.
+func (fs *FS) checkOverwrite(caller fuse.Caller, r content.OpenRequest) error {
+	s := r.Status
+	if !content.OpensForWriting(r.Flags) || s.Persist != dfs.Persisted || s.ObjectStore != "" {
+		return nil
+	}
+
+	path, err := fs.Inodes.Path(r.Node)
+	if err != nil {
+		return nil // It has no name to replace.
+	}
+
+	ctx, cancel := fs.Host.WithTimeout(context.Background(), content.StatTimeout)
+	defer cancel()
+	if err := fuseclient.For(fs.Callers.Client(caller)).CheckOverwrite(ctx, path); dfs.IsKind(err, dfs.Incomplete) {
+		return err
+	}
+	return nil
 }
 
 // openRequest decides which version an open of n gets. It returns Stale if the kernel must repeat

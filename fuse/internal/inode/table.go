@@ -370,6 +370,16 @@ func (t *Table) LinkTemporary(n *Node, at Dentry, inode dfs.InodeID) {
 	}
 }
 
+// SetInode gives n the inode of a file that has been created again under n's name.
+func (t *Table) SetInode(n *Node, inode dfs.InodeID) {
+	t.mu.Lock()
+	defer t.unlock()
+
+	n = n.current()
+	n.inode = inode
+	t.markLocked(n)
+}
+
 // Unlink records that this mount removed a name.
 func (t *Table) Unlink(at Dentry) {
 	t.mu.Lock()

@@ -26,7 +26,9 @@ type Destination struct {
 	Cluster dfs.Cluster
 	Path    dfs.Path
 	// Base is the only version that the file may replace. If it is zero, Path must not exist.
-	Base    dfs.FileVersion
+	Base dfs.FileVersion
+	// Parent, if not 0, is the only directory in which the file may be created.
+	Parent  dfs.InodeID
 	Length  int64 // bytes
 	Mode    uint32
 	Group   string

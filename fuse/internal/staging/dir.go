@@ -54,6 +54,8 @@ type Dir struct {
 	unsent unsentFiles
 	shared *sharedDisk // nil unless ShareDisk was called
 
+	session sessionFile
+
 	mu        sync.Mutex
 	spare     []*file
 	closed    bool
@@ -186,6 +188,8 @@ func (d *Dir) Used() int64 { return d.used.Load() }
 
 // Close removes the empty files that were kept for reuse.
 func (d *Dir) Close() {
+	d.NoteSession(0, 0)
+
 	d.mu.Lock()
 	spare := d.spare
 	d.spare, d.closed = nil, true

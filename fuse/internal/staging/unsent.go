@@ -17,44 +17,52 @@ const (
 	maxUnsentFiles = 10_000
 )
 
-// CountUnsent returns the number of this user's unsent files in dir, and the disk space that they
-// use. Unsent files are the preserved copies, and the staging files of daemons that have died.
-// Files that cannot be examined are skipped.
-func CountUnsent(files vfs.FS, dir string) (count, bytes int64) {
-	names, _ := files.List(dir)
-	for _, name := range names {
-		path := filepath.Join(dir, name)
-		info, exists := disk.StatScratch(files, path)
-		if !exists {
-			continue
-		}
+// UnsentUsage summarizes unsent files. The sizes are those on the disk.
+type UnsentUsage struct{ Count, Bytes, LargestBytes int64 }
 
-		staged, _ := filepath.Match(disk.StagingPattern, name)
-		if strings.HasPrefix(name, unsentPrefix) || (staged && info.Length > 0 && disk.IsAbandoned(files, path)) {
-			count++
-			bytes += info.DiskBytes
+// CountUnsent returns the usage of this user's unsent files in dirs. Unsent files are the preserved
+// copies, and the staging files of daemons that have died. Files that cannot be examined are
+// skipped.
+func CountUnsent(files vfs.FS, dirs ...string) (u UnsentUsage) {
+	for _, dir := range dirs {
+		names, _ := files.List(dir)
+		for _, name := range names {
+			path := filepath.Join(dir, name)
+			info, exists := disk.StatScratch(files, path)
+			if !exists {
+				continue
+			}
+
+			staged, _ := filepath.Match(disk.StagingPattern, name)
+			if strings.HasPrefix(name, unsentPrefix) || (staged && info.Length > 0 && disk.IsAbandoned(files, path)) {
+				u.Count++
+				u.Bytes += info.DiskBytes
+				u.LargestBytes = max(u.LargestBytes, info.DiskBytes)
+			}
 		}
 	}
-	return count, bytes
+	return u
 }
 
-// CheckDisk returns NoSpace if unsentBytes exceed the free space of the disk that holds dir. This
-// limits unsent files to half of the space that would be free without them.
-func CheckDisk(files vfs.FS, dir string, unsentBytes int64) error {
-	if unsentBytes == 0 {
+// CheckDisk returns NoSpace if the unsent files exceed the free space of the disk that holds dir.
+// This limits them to half of the space that would be free without them. The largest does not
+// count, so that one file that was too large does not keep all others from being written.
+func (u UnsentUsage) CheckDisk(files vfs.FS, dir string) error {
+	counted := u.Bytes - u.LargestBytes
+	if counted <= 0 {
 		return nil
 	}
 
-	if usage, err := files.GetDiskUsage(dir); err == nil && uint64(unsentBytes) > usage.AvailBytes {
+	if usage, err := files.GetDiskUsage(dir); err == nil && uint64(counted) > usage.AvailBytes {
 		return dfs.Errorf(dfs.NoSpace, "stage", dir,
-			"unsent files use %d bytes, which is more than the disk has free: move or remove them", unsentBytes)
+			"unsent files use %d bytes, which is more than the disk has free: move or remove them", u.Bytes)
 	}
 	return nil
 }
 
 // unsentFiles caches the result of CountUnsent. It is approximate, because an operator may remove
 // the files at any time. So the directory is counted again before a request is refused.
-type unsentFiles struct{ count, bytes atomic.Int64 }
+type unsentFiles struct{ count, bytes, largestBytes atomic.Int64 }
 
 // Admit returns NoSpace if the directory has no room for another unsent file. Call it before a file
 // gets its first unflushed change.
@@ -67,9 +75,10 @@ func (d *Dir) Admit() error {
 }
 
 func (d *Dir) recountUnsent() {
-	count, bytes := CountUnsent(d.disk, d.Path)
-	d.unsent.count.Store(count)
-	d.unsent.bytes.Store(bytes)
+	u := CountUnsent(d.disk, d.Path)
+	d.unsent.count.Store(u.Count)
+	d.unsent.bytes.Store(u.Bytes)
+	d.unsent.largestBytes.Store(u.LargestBytes)
 }
 
 func (d *Dir) addUnsent(path string) {
@@ -86,5 +95,5 @@ func (d *Dir) checkUnsent() error {
 		return dfs.Errorf(dfs.NoSpace, "stage", d.Path,
 			"%d unsent files use %d of %d staging bytes: move or remove them", count, bytes, d.Limit)
 	}
-	return CheckDisk(d.disk, d.Path, bytes)
+	return UnsentUsage{count, bytes, d.unsent.largestBytes.Load()}.CheckDisk(d.disk, d.Path)
 }

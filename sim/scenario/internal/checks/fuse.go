@@ -3,6 +3,7 @@ package checks
 import (
 	"bytes"
 	"context"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -96,7 +97,7 @@ func (j *Final) checkUnsent(o *state.Outcome, uploaded bool) {
 	var kept, queued bool
 	for name, data := range j.Run.FUSE.Mounts[o.Mount].StagedFiles() {
 		kept = kept || bytes.Equal(data, o.Unsent)
-		queued = queued || (strings.HasPrefix(name, "destination-") && strings.Contains(name, o.Name+"."))
+		queued = queued || (strings.HasPrefix(name, "destination-") && strings.Contains(name, path.Base(o.Name)+"."))
 	}
 
 	// The pause between two attempts is shorter than the time since the first.

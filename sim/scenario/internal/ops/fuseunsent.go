@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"context"
+	"errors"
 	"syscall"
 	"time"
 
@@ -22,7 +23,13 @@ func (p *process) leaveUnsent(ctx context.Context) error {
 		return nil
 	}
 
-	name := p.uniqueName("refused")
+	// The removal of any neighbor would withdraw a new file.
+	dir := p.uniqueName("refusals")
+	if err := p.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+
+	name := dir + "/" + p.uniqueName("refused")
 	before := [][]byte{nil, {}}
 	exists := p.Rand.IntN(2) == 0
 	if exists {
@@ -40,7 +47,7 @@ func (p *process) leaveUnsent(ctx context.Context) error {
 
 	o := &state.Outcome{Name: name}
 	var err error
-	switch how := p.Rand.IntN(6); {
+	switch how := p.Rand.IntN(7); {
 	case how == 0: // Only this FUSE mount can tell that from a file that was never written.
 		o.Allowed = [][]byte{nil}
 		err = p.writeFile(name, nil)
@@ -59,6 +66,11 @@ func (p *process) leaveUnsent(ctx context.Context) error {
 		c := oracle.Content{Name: dfs.Path(name), Size: patchBytes}
 		o.Allowed = [][]byte{c.Bytes()}
 		err = p.putOutside(name, c)
+	case how == 4 && !exists: // As rm -f does, this ignores that the file is missing.
+		o.Allowed = [][]byte{nil}
+		if err = p.Unlink(name); errors.Is(err, syscall.ENOENT) {
+			err = nil
+		}
 	default:
 		o.Allowed = append(before, data)
 		o.Unsent = data
