@@ -143,7 +143,7 @@ func (c *readsCluster) mountStore(ctx context.Context) error {
 // testcluster's default, the mount has a supervisor, because only then does the kernel cache
 // metadata under leases.
 func (c *readsCluster) mount(ctx context.Context, name, profile string) (string, error) {
-	n, err := c.cluster.Mount(ctx, name, "--profile", profile, "--restart")
+	n, err := c.cluster.Mount(ctx, name, "--profile", profile, "--restart", "--passthrough", "auto")
 	if err != nil {
 		return "", err
 	}

@@ -277,7 +277,7 @@ func TestMain(m *testing.M) {
 
 // TestCosts checks that each operation costs what docs/reference/costs.md says.
 func TestCosts(t *testing.T) {
-	testenv.NeedRoot(t) // to install a seccomp filter, and for the default of passthrough
+	testenv.NeedRoot(t) // to install a seccomp filter
 	testenv.NeedFUSE(t)
 
 	page := readPage(t)

@@ -235,7 +235,7 @@ func (r *run) startFrontEnds(ctx context.Context) error {
 	}
 
 	for _, name := range []string{"f1", "f2"} {
-		m, err := r.cluster.Mount(ctx, name, "--restart", "--certs", certs, "--http-profiles")
+		m, err := r.cluster.Mount(ctx, name, "--restart", "--certs", certs, "--http-profiles", "--passthrough=auto")
 		if err != nil {
 			return err
 		}

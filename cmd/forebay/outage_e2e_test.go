@@ -56,7 +56,7 @@ func TestMountsOutliveMasters(t *testing.T) {
 	check(c.Ready(t.Context()))
 
 	mount := func(name string, args ...string) string {
-		m, err := c.Mount(t.Context(), name, append(args, "--passthrough", "off")...)
+		m, err := c.Mount(t.Context(), name, args...)
 		check(err)
 		t.Cleanup(m.Unmount)
 		return m.Point()

@@ -216,7 +216,8 @@ func settle(ctx context.Context) error { return host.NewReal().Sleep(ctx, 3*time
 func (c *Cluster) startMounts(ctx context.Context) error {
 	return c.onEach(ctx, func(ctx context.Context, i int) error {
 		return serveUntilReady(ctx, c.nodes[i], mountHTTP, c.forebay("gateway/mount", "mount", "mnt",
-			"--master", masterAddress, "--staging-dir", "staging", "--restart=false", "--http", mountHTTP))
+			"--master", masterAddress, "--staging-dir", "staging", "--restart=false", "--http", mountHTTP,
+			"--passthrough", "auto"))
 	})
 }
 

@@ -87,6 +87,44 @@ func TestReplacedMasters(t *testing.T) {
 	eventually("after the worker's restart", usable)
 }
 
+// TestMountFollowsMasters checks that a FUSE mount's restarted daemon, and the commands that take
+// its paths, find the masters after the only configured one was replaced.
+func TestMountFollowsMasters(t *testing.T) {
+	testenv.NeedFUSE(t)
+	c, _ := start(t, 1, 1)
+	ctx := t.Context()
+	m, err := c.Mount(ctx, "fuse", "--restart", "--soft")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Unmount()
+
+	n, err := c.Join()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	masters := admin.NewMasters(host.NewReal(), c.Masters(), 30*time.Second)
+	defer masters.Close()
+	eventually := func(what string, do func() error) { testenv.EventuallyWithin(t, time.Minute, what, do) }
+	eventually("add", func() error { _, err := masters.AddMember(ctx, n.Name, n.Journal); return err })
+	eventually("transfer", func() error { _, err := masters.TransferLeadership(ctx, n.Name); return err })
+
+	mkdir := func() error { return exec.Command("mkdir", "-p", m.Point()+"/d").Run() }
+	eventually("the mount uses the new leader", mkdir)
+	time.Sleep(15 * time.Second) // The guide asks for a pause, in which the daemon saves the addresses.
+	eventually("remove", func() error { _, err := masters.RemoveMember(ctx, "m1"); return err })
+	c.Nodes("master")[0].Kill()
+
+	list := func() error { return exec.Command(testenv.Forebay(t), "fs", "ls", m.Point()+"/d").Run() }
+	eventually("a command finds the masters", list)
+
+	if err := m.KillDaemon(ctx); err != nil {
+		t.Fatal(err)
+	}
+	eventually("the next daemon finds the masters", func() error { return exec.Command("rmdir", m.Point()+"/d").Run() })
+}
+
 // TestProxyIsIgnored checks that a command reaches the master although the environment names a
 // proxy that does not exist. Go never uses a proxy for a loopback address, so the master is named
 // as 0.0.0.0.

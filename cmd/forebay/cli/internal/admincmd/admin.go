@@ -108,10 +108,15 @@ func doctorCommand(con *console.Console, dialer *connection.Dialer) *cobra.Comma
 		Long: `Check every master, worker and under store, and print each problem with its remedy.
 The exit code is 1 if there are any problems. Advice on costly settings does not affect it.
 
-A local PATH under a FUSE mount selects the cluster of that mount.`,
+A local PATH under a FUSE mount selects the cluster of that mount, and also checks the mount
+for unsent files.`,
 		Example: "  forebay admin doctor\n  forebay admin doctor ~/data",
 		RunE: dialer.OnMasters(func(ctx context.Context, m *admin.Masters, _ []string) error {
 			d, err := m.Doctor(ctx)
+			if err == nil && dialer.MountProblems != nil {
+				d.Problems = append(d.Problems, dialer.MountProblems(ctx)...)
+			}
+
 			switch {
 			case err != nil:
 				return err

@@ -48,6 +48,10 @@ type Dialer struct {
 	// metadataBytes is the size of the metadata cache of a client that serves a FUSE mount, and
 	// otherwise 0.
 	metadataBytes int64
+	remembered    []string // see RememberMasters
+
+	// MountProblems, if not nil, checks the FUSE mount through which the cluster was found.
+	MountProblems func(context.Context) []string
 }
 
 // NewDialer returns a Dialer that reports errors on con. The caller must close it.
@@ -60,6 +64,10 @@ func NewDialer(con *console.Console, conf *settings.Loader, h host.Host) *Dialer
 func (d *Dialer) ForFUSE(metadataBytes int64) { d.metadataBytes = metadataBytes }
 
 func (d *Dialer) servesFUSE() bool { return d.metadataBytes > 0 }
+
+// RememberMasters adds addresses that an earlier client of the same cluster has learned. It must be
+// called before Connect.
+func (d *Dialer) RememberMasters(addresses []string) { d.remembered = addresses }
 
 // Close closes the client, if there is one.
 func (d *Dialer) Close() {
@@ -100,6 +108,10 @@ func (d *Dialer) Connect() (*client.Client, error) {
 	}
 
 	c := d.conf.Loaded.Config.Client
+	if len(d.remembered) > 0 {
+		c.Masters = d.remembered // They begin with the configured ones.
+	}
+
 	who, err := d.Identity(h, c)
 	if err != nil {
 		return nil, err

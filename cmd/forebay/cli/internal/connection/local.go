@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -208,11 +209,12 @@ func (d *Dialer) useLocal(ctx context.Context, paths []localPath) error {
 	for _, p := range paths {
 		*p.text = p.inside
 	}
-	return d.useMount(first.Mount, first.daemon.Description)
+	return d.useMount(first.Mount, first.daemon)
 }
 
+// sameMasters reports whether two lists have a master in common. One may know of later changes.
 func sameMasters(a, b []string) bool {
-	return slices.Equal(slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b)))
+	return slices.ContainsFunc(a, func(address string) bool { return slices.Contains(b, address) })
 }
 
 // checkUnambiguous returns an error if an absolute path could also be meant for the configured
@@ -341,11 +343,12 @@ func (d *Dialer) useMountAt(ctx context.Context, dir string) error {
 	}
 
 	d.conf.Flags.Masters = nil
-	return d.useMount(at.Mount, daemon.Description)
+	return d.useMount(at.Mount, daemon)
 }
 
 // useMount changes the loaded configuration, so that it leads to the cluster of m.
-func (d *Dialer) useMount(m *control.Mount, mount control.Description) error {
+func (d *Dialer) useMount(m *control.Mount, daemon *control.Daemon) error {
+	mount := daemon.Description
 	loaded, err := d.conf.Load(nil)
 	if err != nil {
 		return err
@@ -356,6 +359,16 @@ func (d *Dialer) useMount(m *control.Mount, mount control.Description) error {
 	if !own && (m.Owner != 0 || mount.Standalone()) {
 		return dfs.Errorf(dfs.PermissionDenied, "use the FUSE mount at", m.Point,
 			"it belongs to another user: run the command as that user")
+	}
+
+	d.MountProblems = func(ctx context.Context) []string {
+		if err := daemon.Measure(ctx); err != nil {
+			return []string{fmt.Sprintf("the FUSE mount at %s does not answer: %v", m.Point, err)}
+		}
+		if u := daemon.Usage; u != nil && u.UnsentFiles > 0 { // Only the mount's user and root are told.
+			return []string{control.UnsentProblem(mount.StagingDir, u.UnsentFiles)}
+		}
+		return nil
 	}
 
 	cfg := loaded.Config

@@ -35,7 +35,7 @@ func (d *daemon) serveControl(source string) {
 	description := control.Description{
 		Point: realPath(d.point), Source: source, Root: o.Root, ReadOnly: o.ReadOnly, Offline: d.offline,
 		CacheDir: d.cacheDir, StagingDir: absolute(o.StagingDir), Log: logFile(),
-		Masters: cfg.Client.Masters, User: cfg.Client.User, Groups: cfg.Client.Groups,
+		User: cfg.Client.User, Groups: cfg.Client.Groups,
 		Certs: absolute(cfg.Security.Certs), Cluster: cfg.Security.Cluster, TokenFile: absolute(cfg.Security.TokenFile),
 	}
 
@@ -43,9 +43,15 @@ func (d *daemon) serveControl(source string) {
 		description.Supervisor = os.Getppid()
 	}
 
+	describe := func() control.Description {
+		current := description
+		current.Masters = fuseclient.For(d.client).Masters()
+		return current
+	}
+
 	var err error
-	d.control, err = control.Serve(description, func(ctx context.Context) control.Usage {
-		u := control.Usage{UnsentFiles: m.UnsentFiles()}
+	d.control, err = control.Serve(describe, func(ctx context.Context) control.Usage {
+		u := control.Usage{UnsentFiles: d.unsentFiles()}
 		err := d.withOwnClient(func(c *client.Client) error {
 			u.StoreError = d.storeRefusal(ctx, c, o.Root)
 			return measure(ctx, admin.For(c), o.Root, &u)
@@ -58,6 +64,25 @@ func (d *daemon) serveControl(source string) {
 	if err != nil {
 		o.Log.Warn("commands cannot find this FUSE mount by its local paths", "error", err)
 	}
+}
+
+// unsentFiles returns the number that status, doctor and umount report. A read-only mount of a
+// cluster has none, although other mounts may have left some in its staging directory.
+func (d *daemon) unsentFiles() int64 {
+	o := d.mounted.Options()
+	if o.ReadOnly && d.cacheDir == "" {
+		return 0
+	}
+	return fuse.CountUnsent(o.StagingDir)
+}
+
+// checkUnsent returns UnderStore if the mount has unsent files.
+func (d *daemon) checkUnsent() error {
+	if files := d.unsentFiles(); files > 0 {
+		problem := control.UnsentProblem(d.mounted.Options().StagingDir, files)
+		return dfs.Errorf(dfs.UnderStore, "unmount", d.point, "%s", problem)
+	}
+	return nil
 }
 
 // absolute returns the absolute form of path, or "" if path is empty.
@@ -83,6 +108,7 @@ func (d *daemon) withOwnClient(do func(*client.Client) error) error {
 	dialer := connection.NewDialer(d.con, d.conf, d.h)
 	defer dialer.Close()
 
+	dialer.RememberMasters(fuseclient.For(d.client).Masters())
 	c, err := dialer.Connect()
 	if err != nil {
 		return err
@@ -198,10 +224,7 @@ func (d *daemon) clusterOutcome() error {
 		})
 	}
 
-	for _, problem := range fuse.StagingProblems(o.StagingDir) {
-		err = errors.Join(err, dfs.Errorf(dfs.UnderStore, "unmount", d.point, "%s", problem))
-	}
-	return err
+	return errors.Join(err, d.checkUnsent())
 }
 
 // awaitPersisted waits until no file below root is waiting for its upload, or until no command

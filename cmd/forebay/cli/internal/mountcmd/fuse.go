@@ -36,9 +36,10 @@ import (
 
 const fuseMountHelp = `Make a bucket, another store or a cluster's files available to ordinary programs, by
 mounting them at POINT, an empty local directory. Mounting requires root or fusermount3
-(package fuse3). The command runs until SIGINT, SIGTERM or "forebay umount POINT". After a
-signal, it keeps serving until applications have closed their files. "forebay status" shows
-your mounts, and commands such as "forebay fs load" accept paths below POINT.
+(package fuse3). The command runs until SIGINT, SIGTERM or "forebay umount POINT", even if
+its terminal is closed. After a signal, it keeps serving until applications have closed their
+files. "forebay status" shows your mounts, and commands such as "forebay fs load" accept paths
+below POINT.
 
 STORE begins with s3://, gs://, az://, swift:// or hdfs://, or is a directory. It needs no
 cluster: the command runs a master and a worker that only you can use. They keep a cache in
@@ -107,7 +108,7 @@ func Command(
 	var store storeFlags
 	root := "/"
 	profile := ""
-	passthrough := "auto"
+	passthrough := "off"
 	restart := true
 	background := false
 	soft := false
@@ -166,6 +167,9 @@ func Command(
 				}
 			}
 
+			// Jobs that outlive the terminal would write into the directory beneath the mount.
+			signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE)
+
 			point := args[len(args)-1]
 			if protect {
 				if err := supervisor.ProtectMountPoint(point); err != nil {
@@ -209,7 +213,6 @@ func Command(
 			}
 
 			if background {
-				signal.Ignore(syscall.SIGHUP) // The child inherits this. systemd sends it to a login's processes.
 				child.Args = WithFlag(commandLine, "--background=false")
 				if store.uri != "" {
 					return mountStoreInBackground(cmd.Context(), con, child, store)
@@ -244,7 +247,7 @@ func Command(
 		"`directory` for files being written (default under /var/tmp, or with STORE under --cache-dir)")
 	f.StringVar(&stagingSize, "staging-size", "", "maximum `size` of the staging directory (default 64GiB)")
 	f.StringVar(&passthrough, "passthrough", passthrough,
-		"let the kernel read a local worker's cache files directly: auto or off")
+		"with auto, let the kernel read a local worker's cache files directly, without checksums")
 	f.StringVar(&passthroughMinSize, "passthrough-min-size", "",
 		"minimum `size` of files that the kernel reads directly, at least 1; "+
 			"never below worker.pack.threshold (default 4MiB)")
@@ -266,8 +269,7 @@ func Command(
 }
 
 // ignoreRepeatedSIGTERM keeps a second SIGTERM from killing the process, which would lose unflushed
-// writes and leave a dead mount. Service managers repeat that signal, and when the supervisor is
-// killed, the kernel can send the daemon one for each of the supervisor's threads.
+// writes and leave a dead mount. Service managers repeat that signal.
 func ignoreRepeatedSIGTERM() { signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM) }
 
 // hiddenFilesWarning returns a line for the user if a mount at point would hide files, or else "".
@@ -343,6 +345,7 @@ type daemon struct {
 	cacheDir string          // "" unless the daemon runs the servers of a store
 	offline  bool            // the standalone mount has started without its store
 	mounted  *fuse.Mounted   // nil until the file system is mounted
+	client   *client.Client  // likewise
 	control  *control.Server // likewise
 }
 
@@ -425,6 +428,10 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 
 	o.Profile = cmp.Or(o.Profile, fuse.DefaultProfile(o.Root))
 	dialer.ForFUSE(fuse.ClientMetadataBytes(o.MetadataBytes))
+	if d.cacheDir == "" { // The master of a store has a new address in each daemon.
+		dialer.RememberMasters(o.Supervisor.Masters())
+	}
+
 	c, err := dialer.Connect()
 	if err != nil {
 		return err
@@ -482,18 +489,17 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 
 	ignoreRepeatedSIGTERM()
 	d.mounted = m
+	d.client = c
 	d.serveControl(source)
 	supervisor.NotifyReady(conf.Environ)
 	fmt.Fprintf(con.Buffered, "%s is mounted at %s\n", source, point) // scripts wait for this line
 	if reason := m.Passthrough(); reason == nil {
 		fmt.Fprintln(con.Buffered, "Passthrough is enabled for files cached on this machine.")
-	} else if o.Profile != fuse.Dataset {
+	} else if !o.NoPassthrough {
 		fmt.Fprintf(con.Buffered, "Passthrough is disabled: %v.\n", reason)
 	}
 
-	if err := con.Buffered.Flush(); err != nil {
-		return err
-	}
+	_ = con.Buffered.Flush() // Nothing may be reading any more, which is no reason to unmount.
 
 	mounted, end := h.WithCancel(context.WithoutCancel(ctx))
 	h.Go("wait-for-unmount", func() {

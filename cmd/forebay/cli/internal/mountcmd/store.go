@@ -7,7 +7,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -22,6 +21,7 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/standalone"
 	"github.com/forebay/forebay/fuse"
+	"github.com/forebay/forebay/fuse/control"
 	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
@@ -210,7 +210,6 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	o.Source = cmp.Or(o.Source, store.Dir.Record.Source)
 	o.StagingDir = cmp.Or(o.StagingDir, store.Dir.StagingDir())
 	o.YieldDiskSpace = store.YieldDiskSpace
-	store.SetLocalCheck(func() []string { return fuse.StagingProblems(o.StagingDir) })
 
 	// Refuse what only the cache would hold, because a cache may be discarded.
 	o.NoXattrs = true
@@ -234,7 +233,7 @@ func (d *daemon) serveStore(ctx context.Context, s storeFlags) error {
 	}
 
 	err = d.outlastOutages(dfs.Root, func() error { return store.Persist(context.WithoutCancel(ctx), report) })
-	unsent := checkUnsent(store.Dir, o.StagingDir) // Close lets another FUSE mount claim the directory.
+	unsent := d.checkUnsent() // Close lets another FUSE mount claim the directory.
 	return errors.Join(err, unsent, checkSiblings(store.Dir), store.Close())
 }
 
@@ -326,27 +325,9 @@ func describe(con *console.Console, dir *cachedir.Dir) {
 	if r.Stuck != "" {
 		fmt.Fprintf(con.Err, "forebay: %s\n", r.Stuck)
 	}
-	if err := checkUnsent(dir, dir.StagingDir()); err != nil {
-		fmt.Fprintf(con.Err, "forebay: %v\n", err)
+	if files := fuse.CountUnsent(dir.StagingDir()); files > 0 {
+		fmt.Fprintf(con.Err, "forebay: %s\n", control.UnsentProblem(dir.StagingDir(), files))
 	}
-}
-
-// checkUnsent returns UnderStore if a staging directory has data of failed uploads.
-func checkUnsent(dir *cachedir.Dir, stagingDir string) error {
-	var files int
-	if stagingDir == dir.StagingDir() {
-		files = dir.UnsentFiles()
-	} else {
-		// Other FUSE mounts may have open files there.
-		names, _ := fs.Glob(os.DirFS(stagingDir), "unsent-*") // The pattern is valid.
-		files = len(names)
-	}
-
-	if files > 0 {
-		return dfs.Errorf(dfs.UnderStore, "write to", dir.Record.Store, "%s has %d file(s) with writes that did not "+
-			"reach the store: copy what you need, and remove them", stagingDir, files)
-	}
-	return nil
 }
 
 // realPath returns the absolute path of a mount point without symbolic links, as the mount table

@@ -157,6 +157,7 @@ func startStore(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	case outage != nil:
 		err = s.startOffline(ctx, mountOptions, outage)
 	default:
+		s.sweepUploads(ctx, access)
 		err = s.start(ctx, access, mountOptions)
 	}
 
@@ -173,6 +174,8 @@ func startStore(ctx context.Context, h host.Host, cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, errors.Join(err, s.Close())
 	}
+
+	s.cluster.SetLocalCheck(s.offlineProblems)
 	return s, nil
 }
 
@@ -410,11 +413,6 @@ func (s *Store) discard(ctx context.Context) error {
 	return s.Dir.RemoveState()
 }
 
-// SetLocalCheck makes the doctor report the problems that check returns, and an offline start.
-func (s *Store) SetLocalCheck(check func() []string) {
-	s.cluster.SetLocalCheck(func() []string { return append(s.offlineProblems(), check()...) })
-}
-
 // YieldDiskSpace evicts cached data until the cache's disk has the given bytes free, if it can. It
 // may run concurrently with all methods but Close.
 func (s *Store) YieldDiskSpace(bytes int64) { s.cluster.YieldDiskSpace(context.Background(), bytes) }
@@ -438,7 +436,7 @@ func (s *Store) startServers(ctx context.Context) (err error) {
 
 	s.cluster, err = node.StartPrivateCluster(ctx, s.h, node.PrivateConfig{
 		Dir: s.Dir.StateDir(), CapacityBytes: s.Dir.Record.CapacityBytes, Log: s.cfg.Log,
-		Drivers: drivers.Drivers{Options: options, Offline: s.offlineError},
+		Drivers: drivers.Drivers{Options: options, Offline: s.offlineError, Uploader: s.uploader()},
 	})
 	if dfs.IsKind(err, dfs.Corrupted) || dfs.IsKind(err, dfs.Conflict) {
 		s.cfg.Log.Debug("cannot open the cache", "error", err) // Its advice is for clusters.
