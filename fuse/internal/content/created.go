@@ -1,6 +1,7 @@
 package content
 
 import (
+	"context"
 	"syscall"
 
 	"github.com/forebay/forebay/fuse/internal/version"
@@ -113,6 +114,9 @@ func (h *Handle) markUnwrittenDirty() error {
 	defer cancel()
 	s, err := f.open.base.Current(ctx)
 	overtaken := dfs.IsKind(err, dfs.Stale) || (err == nil && !isUnwritten(s))
+	if dfs.IsKind(err, dfs.Stale) && f.createAgain(context.Background()) {
+		overtaken = false
+	}
 	if overtaken && f.open.exclusive != own.File() { // With O_EXCL, the flush finds out who has won.
 		return nil // It has been removed, written or uploaded since it was opened.
 	}

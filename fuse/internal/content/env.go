@@ -90,7 +90,7 @@ func NewEnv(cfg Config) *Env {
 func (e *Env) Start(ctx context.Context) {
 	e.every(ctx, access.Interval, "fuse accesses", (*File).reportAccess)
 	e.every(ctx, 5*time.Second, "fuse flushes", func(f *File) { f.FlushIfDue(e.Host.Now()) })
-	e.every(ctx, 5*time.Second, "fuse new files", (*File).renewName)
+	e.every(ctx, time.Second, "fuse new files", (*File).renewName)
 	e.every(ctx, time.Second, "fuse followers", (*File).extendBacking)
 	e.every(ctx, time.Second, "fuse backing files", func(f *File) {
 		f.ReleaseBackingIfDue(e.Host.Now())

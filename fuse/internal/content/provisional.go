@@ -1,7 +1,9 @@
 package content
 
 import (
+	"bytes"
 	"context"
+	"maps"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
@@ -17,6 +19,7 @@ import (
 type heldName struct {
 	creator *client.Client // acts as the user who has created the file
 	session dfs.SessionID  // in which its write was last opened
+	lost    bool           // another client has removed, moved or written the file
 }
 
 // noteSession returns the mount's session, and records it for the next mount.
@@ -27,12 +30,10 @@ func (e *Env) noteSession() dfs.SessionID {
 	return id
 }
 
-// inOutage reports whether a request may have to wait for the masters or an under store. The
-// writers of a file would then wait too.
+// inOutage reports whether a request would wait for the masters, and a file's writers with it.
 func (e *Env) inOutage() bool {
-	c := fuseclient.For(e.Client)
-	_, err := c.Outage()
-	return err != nil || c.StoreOutage() != nil
+	_, err := fuseclient.For(e.Client).Outage()
+	return err != nil
 }
 
 // isProvisional reports whether this mount has created the open file, and has not flushed it.
@@ -72,7 +73,7 @@ func (f *File) renewName() {
 			f.cancelUpload()
 			f.holdName(w)
 		case dfs.IsKind(err, dfs.Stale):
-			f.createAgain(ctx)
+			f.open.name.lost = !f.createAgain(ctx)
 		}
 	})
 }
@@ -81,7 +82,7 @@ func (f *File) renewName() {
 // outcome of an upload is unknown, which the next flush has to find out. changing is held.
 func (f *File) lacksWrite() bool {
 	d := f.open.draft
-	if place, _ := f.open.locator.Place(); place.Path == "" || f.open.writeFailed {
+	if place, _ := f.open.locator.Place(); place.Path == "" || f.open.writeFailed || f.open.name.lost {
 		return false
 	}
 	return d == nil || (d.uploading == 0 && (!d.flusher.HasWrite() || f.hasLostSession()))
@@ -95,7 +96,8 @@ func (f *File) cancelUpload() {
 }
 
 // createAgain creates a provisional file that the expiry of the session has removed, and reports
-// whether it did. The node gets the new inode. changing is held.
+// whether it did. The node gets the new inode. It gives up a file that has had a chown, or got
+// extended attributes. changing is held.
 func (f *File) createAgain(ctx context.Context) bool {
 	o := f.open
 	if !f.isProvisional() || !f.hasLostSession() || o.name.creator == nil || f.locks.used.Load() {
@@ -111,8 +113,14 @@ func (f *File) createAgain(ctx context.Context) bool {
 		return false
 	}
 
-	s, w, err := fuseclient.For(o.name.creator).Create(ctx, place.Path, f.LastStatus().PlainMode())
+	last := f.LastStatus()
+	s, w, err := fuseclient.For(o.name.creator).Create(ctx, place.Path, last.PlainMode())
 	if err != nil {
+		return false
+	}
+	if s.Owner != last.Owner || s.Group != last.Group || !maps.EqualFunc(s.Xattr, last.Xattr, bytes.Equal) {
+		w.Abort()
+		_ = f.env.Client.Remove(ctx, string(s.Path), client.RemoveOptions{CacheOnly: true, Force: true, Only: s.File()})
 		return false
 	}
 

@@ -43,7 +43,9 @@ func (j *Final) checkTreeDir(ctx context.Context, tree *filetree.Tree, dir strin
 	}
 
 	for _, name := range missing {
-		if p := path.Join(dir, name); tree.IsKnown(p) {
+		p := path.Join(dir, name)
+		unflushed := tree.Get(p).IsFile() && !tree.Get(p).Stored
+		if tree.IsKnown(p) && !(unflushed && j.Run.MayHaveLostNewFile()) {
 			j.Run.Violations.Report("posix", "%q is lost in the end", p)
 		}
 	}

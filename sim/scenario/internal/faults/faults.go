@@ -131,6 +131,10 @@ func (in *Injector) scheduleFault(f spec.Fault, after time.Duration, n int) {
 		// Drop finished faults to bound memory in long runs.
 		in.active = append(slices.DeleteFunc(in.active, func(f *activeFault) bool { return f.finished }), now)
 		in.Faults.Injected++
+		if f.Kind == spec.KindCrashDaemon {
+			in.Faults.DaemonCrashes++
+		}
+
 		in.World.Sched.After(f.For, now.finish)
 		if f.Every > 0 {
 			in.scheduleFault(f, f.Every, n+1)

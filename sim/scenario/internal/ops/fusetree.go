@@ -185,9 +185,11 @@ func (t *treeUser) expect(call string, got, want error, paths ...string) error {
 	return fmt.Errorf("%s %q: %w", call, paths, got)
 }
 
-// mismatch reports a violation, and returns an error.
+// mismatch reports a violation, unless an expired session may explain it, and returns an error.
 func (t *treeUser) mismatch(format string, args ...any) error {
-	t.Run.Violations.Report("posix", "%s: %s", t.process, fmt.Sprintf(format, args...))
+	if !t.Run.MayHaveLostNewFile() {
+		t.Run.Violations.Report("posix", "%s: %s", t.process, fmt.Sprintf(format, args...))
+	}
 	t.tree.Fail(t.tree.Root)
 	return errTreeFailed
 }

@@ -191,5 +191,13 @@ func (f *FUSE) CheckSlots(reader string, opened time.Duration, got []byte) {
 	}
 }
 
+// MayHaveLostNewFile reports whether a file that a FUSE mount had not flushed yet may have been
+// removed with the mount's session. Crashes of the daemon alone must not cause that.
+func (r *State) MayHaveLostNewFile() bool {
+	probes, _ := r.World.HookCounts()
+	cutOff := r.FUSE.Partitioned || r.Faults.Injected > r.Faults.DaemonCrashes
+	return cutOff && probes["a new file is removed with its session"] > 0
+}
+
 // LocksExclude reports whether clocks have been good enough for lock leases to exclude each other.
 func (r *State) LocksExclude() bool { return r.Faults.DriftUntil == 0 && r.Faults.JumpUntil == 0 }

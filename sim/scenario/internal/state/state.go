@@ -85,6 +85,7 @@ const LocksDir = dfs.Path("/locks")
 // FaultHistory records what faults have done, so that operations and checks can excuse the effects.
 type FaultHistory struct {
 	Injected        int           // number of faults so far
+	DaemonCrashes   int           // those of them that only crash FUSE daemons
 	Until           time.Duration // when the last of them ends
 	StoreFaultUntil time.Duration // when the last under-store fault ends
 	DriftUntil      time.Duration // when the last clock drift ends

@@ -323,6 +323,13 @@ func (t *txn) overwrite(r *Request, f found, p dfs.Path, op *proto.CreateFile) (
 
 	// The creator of a readable file may keep its write open for long without writing anything.
 	idle := isUnwritten(f.inode) && f.inode.LastVersion == 2 && f.inode.Persist == dfs.NotPersisted
+	if f.inode.Writing && op.Provisional { // The creator may always replace its own write.
+		open, _, err := openWriteOf(t.e.view.Record, f.inode.ID)
+		if err != nil {
+			return nil, err
+		}
+		idle = idle || open.provisional
+	}
 	if f.inode.Writing && op.NoTakeover && !idle {
 		return nil, dfs.Errorf(dfs.Incomplete, "create", string(p), "another client is writing the file: try again")
 	}

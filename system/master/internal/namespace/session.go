@@ -186,6 +186,7 @@ func (t *sessionTable) load(r inodestore.Reader) error {
 var (
 	probeSessionEnds = host.NewProbe("a session ends")
 	probeAbandoned   = host.NewProbe("a session ends with a write open")
+	probeUnwritten   = host.NewProbe("a new file is removed with its session")
 )
 
 // OpenSession opens a session, or returns the existing one with the same nonce. client is a
@@ -386,6 +387,7 @@ func (t *txn) abandonOf(session dfs.SessionID, f dfs.FileVersion) error {
 
 	probeAbandoned.Reached(t.e.h)
 	if open.provisional && isUnwritten(n) { // An empty file would look like a result.
+		probeUnwritten.Reached(t.e.h)
 		t.deleteRecord(inodestore.TableOpenWrite, open.key(n.ID))
 		t.dropUnfinished(n)
 	} else {
