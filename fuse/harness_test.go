@@ -245,8 +245,8 @@ func (f *testFS) checkIdle(t testing.TB) {
 	}
 
 	f.Close()
-	// A daemon that a test has "crashed" keeps the file of its session.
-	if left, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "[a-rt-z]*")); len(left) > 0 {
+	// A daemon that a test has "crashed" keeps the files of its session and its claims.
+	if left, _ := filepath.Glob(filepath.Join(f.Files.Staging.Path, "[d-rt-z]*")); len(left) > 0 {
 		t.Errorf("the staging directory holds %v", left)
 	}
 	if f.Handles.Len() > 0 {

@@ -105,7 +105,7 @@ func Mount(c *client.Client, point string, o Options) (*Mounted, error) {
 	return m, nil
 }
 
-// endSessionsTimeout limits endDeadSessions. The sessions that it leaves expire on their own.
+// endSessionsTimeout limits endDeadSessions. Sessions also expire, and the next mount tries again.
 const endSessionsTimeout = 10 * time.Second
 
 // endDeadSessions has the cluster remove the files that killed mounts with the same staging
@@ -115,9 +115,18 @@ func (m *Mounted) endDeadSessions() {
 	defer cancel()
 
 	c := fuseclient.For(m.client)
-	staging.EndDeadSessions(disk.Real, m.options.StagingDir, c.ClusterPin().Cluster().ID, func(id dfs.SessionID) bool {
+	cluster := c.ClusterPin().Cluster().ID
+	staging.EndDeadSessions(disk.Real, m.options.StagingDir, cluster, func(id dfs.SessionID) bool {
 		err := c.CloseSession(ctx, id)
 		return err == nil || dfs.IsKind(err, dfs.PermissionDenied) // Other credentials can never end it.
+	})
+
+	staging.EndDeadClaims(disk.Real, m.options.StagingDir, cluster, func(claim staging.Claim) bool {
+		if m.options.ReadOnly {
+			return false
+		}
+		err := m.client.Remove(ctx, string(claim.Path), client.RemoveOptions{FileOnly: true, Only: claim.Version})
+		return err == nil || dfs.IsKind(err, dfs.Stale) || dfs.IsKind(err, dfs.NotFound)
 	})
 }
 

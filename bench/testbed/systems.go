@@ -110,7 +110,7 @@ func Parse(spec string) (s System, err error) {
 }
 
 // cacheBytes returns the capacity of the system's cache. The default is more than twice the
-// workload's size, because FUSE passthrough may hold at most half of a worker's capacity.
+// workload's size, so that nothing is evicted.
 func (s System) cacheBytes(w *workloads.Workload) int64 {
 	if s.CacheBytes > 0 || w == nil {
 		return cmp.Or(s.CacheBytes, 8<<30)

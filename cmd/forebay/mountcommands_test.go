@@ -184,7 +184,6 @@ func TestCommandsOnBrokenMount(t *testing.T) {
 	m.fails("forebay umount mnt", "stays mounted")
 
 	m.signal(syscall.SIGSTOP, m.processes()...)
-	m.signal(syscall.SIGKILL, m.daemon()) // It would unmount if the supervisor died first.
 	m.signal(syscall.SIGKILL, m.processes()...)
 	m.awaitNoProcess()
 	m.ok("forebay status; forebay status mnt/dir", "dead")

@@ -36,9 +36,9 @@ func TestMountStaysUnlessAsked(t *testing.T) {
 }
 
 // startUnflushed starts a program that writes n bytes to a new file, and never closes it.
-func (m *machine) startUnflushed(path string, n int) *process {
-	return m.start(fmt.Sprintf("perl -e 'open F, \">%s\"; syswrite F, \"x\" x %d; warn \"written\"; sleep 600'", path, n),
-		"written")
+func (m *machine) startUnflushed(path string, flags, n int) *process {
+	const program = `perl -e 'sysopen F, "%s", %d; syswrite F, "x" x %d; warn "written"; sleep 600'`
+	return m.start(fmt.Sprintf(program, path, os.O_WRONLY|os.O_CREATE|flags, n), "written")
 }
 
 // TestKilledMountLeavesNothing checks that the next mount shows none of the files that a killed one
@@ -65,7 +65,10 @@ func TestKilledMountLeavesNothing(t *testing.T) {
 
 	m.ok("mkdir mnt")
 	p := m.start("forebay mount s3://data mnt", "is mounted")
-	writers := []*process{m.startUnflushed("mnt/small", 7), m.startUnflushed("mnt/large", 60<<20)}
+	writers := []*process{
+		m.startUnflushed("mnt/small", 0, 7), m.startUnflushed("mnt/exclusive", os.O_EXCL, 7),
+		m.startUnflushed("mnt/large", os.O_EXCL, 60<<20),
+	}
 	testenv.Until(t, "the large file is being uploaded", func() bool { return uploads() == 1 && records() == 1 })
 
 	m.signal(syscall.SIGSTOP, p.Process.Pid)
@@ -77,14 +80,14 @@ func TestKilledMountLeavesNothing(t *testing.T) {
 	}
 	m.awaitNoProcess()
 
-	m.ok("forebay mount s3://data mnt --background", "2 file(s) with writes")
+	m.ok("forebay mount s3://data mnt --background", "3 file(s) with writes")
 	if out := m.ok("ls mnt"); strings.TrimSpace(out) != "old" {
 		t.Errorf("the next mount lists %q", out)
 	}
 	if n := uploads(); n != 0 {
 		t.Errorf("%d uploads are left", n)
 	}
-	m.fails("forebay umount mnt", "2 file(s) with writes")
+	m.fails("forebay umount mnt", "3 file(s) with writes")
 }
 
 // TestUnsentFilesOfClusterMount checks that doctor, status and umount report the same files.
@@ -110,6 +113,7 @@ func TestMountSparesOpenFile(t *testing.T) {
 	sh := m.shell(".")
 	sh.run("exec 3>>store/log")
 	m.fails("echo b >>mnt/log", "busy")
+	m.fails("sed -i s/a/b/ mnt/log", "busy")
 	m.fails("echo b | forebay fs put -f - mnt/log", "open for writing")
 
 	sh.run("echo c >&3; exec 3>&-")

@@ -299,8 +299,8 @@ func (m *machine) daemon() int {
 	return 0
 }
 
-// crash kills a supervisor and its daemon. It stops the supervisor first, because the survivor of
-// the first kill would react: a daemon shuts down cleanly, and a supervisor starts another daemon.
+// crash kills a supervisor and its daemon. It stops the supervisor first, which would otherwise start
+// another daemon.
 func (m *machine) crash(supervisor *process) {
 	m.t.Helper()
 	pid := supervisor.Process.Pid

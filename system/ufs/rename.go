@@ -59,7 +59,7 @@ func (o RenameOptions) Condition() Condition {
 // at its source or its target.
 func IsRenameRefusal(err error) bool {
 	switch dfs.KindOf(err) {
-	case dfs.NotFound, dfs.AlreadyExists, dfs.NotEmpty, dfs.IsDirectory, dfs.Stale, dfs.Conflict:
+	case dfs.NotFound, dfs.AlreadyExists, dfs.NotEmpty, dfs.IsDirectory, dfs.Stale, dfs.Conflict, dfs.Incomplete:
 		return true
 	}
 	return false

@@ -151,6 +151,7 @@ func (h *Handle) markModified(d *draft) {
 	now := f.env.Host.Now()
 	if !d.dirty {
 		f.supersedeUnsent()
+		f.noteClaim()
 		d.lockLosses = filelock.For(f.env.Client).Losses()
 		if due := now.Add(backgroundFlushDelay); due.After(d.flushAt) {
 			d.flushAt = due

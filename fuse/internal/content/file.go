@@ -321,6 +321,7 @@ func (f *File) release(h *Handle) {
 		f.save() // The record must not refer to a discarded copy.
 		o.base.Close()
 		o.draft.discard()
+		o.name.endClaim()
 	}
 }
 

@@ -168,6 +168,7 @@ func (f *File) markFlushed(s *dfs.FileStatus, lineage version.Lineage) {
 
 	old := o.base
 	o.exclusive = dfs.FileVersion{}
+	o.name.endClaim()
 	d.changes, d.refusal = merge.Changes{}, nil
 	o.flushedLength = d.copy.Length()
 	if d.streamed { // Its pause has ended.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"maps"
 
+	"github.com/forebay/forebay/fuse/internal/flush"
+	"github.com/forebay/forebay/fuse/internal/staging"
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
@@ -19,7 +21,9 @@ import (
 type heldName struct {
 	creator *client.Client // acts as the user who has created the file
 	session dfs.SessionID  // in which its write was last opened
-	lost    bool           // another client has removed, moved or written the file
+	lost    bool           // no other write can be opened, as after another client has removed the file
+
+	forgetClaim func() // see noteClaim; may be nil
 }
 
 // noteSession returns the mount's session, and records it for the next mount.
@@ -28,6 +32,28 @@ func (e *Env) noteSession() dfs.SessionID {
 	id := c.Session()
 	e.Staging.NoteSession(c.ClusterPin().Cluster().ID, id)
 	return id
+}
+
+// noteClaim is called at the first change of a file. If an exclusive create has put the file's empty
+// object into the under store, the next mount is to remove that after a crash. changing is held.
+func (f *File) noteClaim() {
+	o, s := f.open, f.BaseStatus()
+	if o.exclusive != s.File() || s.Persist != dfs.Persisted || o.name.forgetClaim != nil {
+		return
+	}
+
+	f.env.noteSession() // A write that is still open would keep the object from being removed.
+	place, _ := o.locator.Place()
+	cluster := fuseclient.For(f.env.Client).ClusterPin().Cluster().ID
+	o.name.forgetClaim = f.env.Staging.NoteClaim(staging.Claim{Cluster: cluster, Path: place.Path, Version: s.File()})
+}
+
+// endClaim undoes noteClaim.
+func (n *heldName) endClaim() {
+	if n.forgetClaim != nil {
+		n.forgetClaim()
+		n.forgetClaim = nil
+	}
 }
 
 // inOutage reports whether a request would wait for the masters, and a file's writers with it.
@@ -64,16 +90,22 @@ func (f *File) renewName() {
 	f.env.Host.Go("fuse renew", func() {
 		defer f.unlock()
 
+		if _, err := f.stage(0); err != nil { // Only a draft can hold the write.
+			return
+		}
+
 		ctx := context.Background()
 		place, _ := f.open.locator.Place()
 		w, err := f.env.Client.Create(ctx, string(place.Path),
 			client.WithIfVersion(f.open.created), client.WithoutTakeover(), fuseclient.Provisional())
 		switch {
 		case err == nil:
-			f.cancelUpload()
+			f.open.draft.flusher.Cancel()
 			f.holdName(w)
 		case dfs.IsKind(err, dfs.Stale):
 			f.open.name.lost = !f.createAgain(ctx)
+		case !dfs.IsKind(err, dfs.Incomplete) && !flush.MaySucceedLater(err):
+			f.open.name.lost = true
 		}
 	})
 }
@@ -86,13 +118,6 @@ func (f *File) lacksWrite() bool {
 		return false
 	}
 	return d == nil || (d.uploading == 0 && (!d.flusher.HasWrite() || f.hasLostSession()))
-}
-
-// cancelUpload ends the file's write, if it has one. changing is held.
-func (f *File) cancelUpload() {
-	if d := f.open.draft; d != nil {
-		d.flusher.Cancel()
-	}
 }
 
 // createAgain creates a provisional file that the expiry of the session has removed, and reports

@@ -3,7 +3,6 @@ package staging
 import (
 	"encoding/json"
 	"errors"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -77,22 +76,17 @@ func (d *Dir) Unsent(cluster dfs.Cluster) (files []Unsent) {
 		info, exists := disk.StatScratch(d.disk, u.File)
 		if !exists {
 			d.DropDestination(u)
-		} else if d.readDestination(&u) == nil && u.Cluster == cluster && u.Length == info.Length {
+			continue
+		}
+
+		err := readJSON(d.disk, destinationOf(u.File), &u.Destination)
+		if err == nil && u.Cluster == cluster && u.Length == info.Length {
 			files = append(files, u)
 		}
 	}
 
 	slices.SortStableFunc(files, func(a, b Unsent) int { return a.ModTime.Compare(b.ModTime) })
 	return files
-}
-
-func (d *Dir) readDestination(u *Unsent) error {
-	f, err := disk.OpenScratch(d.disk, destinationOf(u.File))
-	if err != nil {
-		return err
-	}
-	defer func() { _ = f.Close() }()
-	return json.NewDecoder(io.NewSectionReader(f, 0, maxDestinationBytes)).Decode(&u.Destination)
 }
 
 // OpenUnsent opens the content of u. It returns os.ErrNotExist if u has lost its destination.

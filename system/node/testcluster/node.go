@@ -79,6 +79,9 @@ func (n *Node) Start() error {
 	cmd.Env = slices.Concat(inherited, temporary, secure, n.cluster.cfg.Env, n.cluster.cfg.NodeEnv[n.Name])
 	// The child must not outlive this process.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if n.Role == "mount" { // Its daemon would outlive a supervisor that is killed.
+		cmd.SysProcAttr.Pdeathsig = syscall.SIGTERM
+	}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 )
 
@@ -13,10 +14,20 @@ import (
 type Change struct{ Before, After *Entry }
 
 // SameContent reports whether two entries have the same type, length, fingerprint and link target.
-// A store can give equal bytes different fingerprints.
+// A store can give equal bytes different fingerprints, and a directory store other bytes the same.
 func SameContent(a, b *proto.ManifestEntry) bool {
 	return a.Type == b.Type && a.Length == b.Length && bytes.Equal(a.Target, b.Target) &&
-		(a.Length == 0 || a.Fingerprint == b.Fingerprint)
+		(a.Length == 0 || (a.Fingerprint == b.Fingerprint && bytes.Equal(rewriteMark(a), rewriteMark(b))))
+}
+
+// rewriteMark returns the value of dfs.RewrittenXattr, or nil.
+func rewriteMark(e *proto.ManifestEntry) []byte {
+	for _, x := range e.Xattrs {
+		if string(x.Name) == dfs.RewrittenXattr {
+			return x.Value
+		}
+	}
+	return nil
 }
 
 func sameAttributes(a, b *proto.ManifestEntry) bool {

@@ -58,7 +58,7 @@ func (s *Store) withLocks(ctx context.Context, required bool, change func() erro
 		case !written && !errors.Is(err, errLocked) && !errors.Is(err, unix.EEXIST):
 			return err
 		case late && written:
-			return ufs.RefuseOverwrite(entries[0].name)
+			return ufs.RefuseOverwrite(entries[len(entries)-1].name)
 		case late:
 			return dfs.Errorf(dfs.Conflict, "lock", entries[0].name, "%v", errLocked)
 		}

@@ -92,6 +92,8 @@ func rename(source, target *entryLock, from, to string, o ufs.RenameOptions) err
 		_ = removeTemporaries(target.dir, target.name) // The rename reports what remains.
 	} else if !isRegular(target.st) && !isSymlink(target.st) {
 		return errSpecialFile(op, to)
+	} else if isRegular(target.st) && idOf(source.st) != idOf(target.st) && target.dir.hasWriter(target.name) {
+		return ufs.ErrHasWriter
 	}
 
 	err := unix.Renameat(source.dir.fd, source.name, target.dir.fd, target.name)

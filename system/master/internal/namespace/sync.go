@@ -243,10 +243,12 @@ func (t *txn) refresh(n *inodestore.Inode, entry ufs.Entry, dir dfs.Path) bool {
 	after.ChangeStamp = entry.ChangeStamp
 	after.StorageClass = entry.StorageClass
 	after.DiscoveredHour = discoveredHour(entry.ModTime, t.e.now())
-	if sameFingerprint { // The file keeps a time that only the namespace has, as after a chmod.
-		after.Xattr = withContentXattrs(after.Xattr, map[string][]byte{
-			dfs.RewrittenXattr: strconv.AppendUint(nil, uint64(entry.ChangeStamp), 16),
-		})
+	if sameFingerprint { // It may be a mere chmod, so keep the time and the properties of the namespace.
+		kept := map[string][]byte{dfs.RewrittenXattr: strconv.AppendUint(nil, uint64(entry.ChangeStamp), 16)}
+		if properties := n.Xattr[dfs.PropertiesXattr]; properties != nil {
+			kept[dfs.PropertiesXattr] = properties
+		}
+		after.Xattr = withContentXattrs(after.Xattr, kept)
 	} else {
 		after.ModTime = entry.ModTime
 		after.Xattr = withContentXattrs(after.Xattr, nil)

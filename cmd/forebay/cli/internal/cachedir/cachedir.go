@@ -603,7 +603,7 @@ func (d *Dir) UnsentFiles() (n int) {
 	entries, _ := os.ReadDir(d.StagingDir())
 	for _, entry := range entries {
 		info, err := entry.Info()
-		isData := !strings.HasPrefix(entry.Name(), "destination-")
+		isData := !strings.HasPrefix(entry.Name(), "destination-") && !strings.HasPrefix(entry.Name(), "claim-")
 		if err == nil && isData && info.Mode().IsRegular() && info.Size() > 0 {
 			n++
 		}
