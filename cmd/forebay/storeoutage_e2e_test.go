@@ -281,6 +281,31 @@ func TestUnsentFilesAreSent(t *testing.T) {
 	}
 }
 
+// TestUnsentFileYieldsToFailedRemoval checks that a removal gives up an unsent file, even if the
+// outage makes it fail.
+func TestUnsentFileYieldsToFailedRemoval(t *testing.T) {
+	t.Parallel()
+	c := startOutageCluster(t)
+	c.store.Put("f", "old")
+
+	m, dir := c.mount("soft", "--soft")
+	isQueued := func() bool {
+		files, _ := filepath.Glob(filepath.Join(m.Dir(), "staging", "destination-*"))
+		return len(files) > 0
+	}
+
+	w := c.startWriter(filepath.Join(dir, "f"), []byte("new"))
+	c.store.Fail(func(*http.Request) *s3fake.Failure { return &s3fake.Failure{HangUp: true} })
+	if w.finish(nil) == nil {
+		t.Fatal("a write has succeeded without a store")
+	}
+	testenv.UntilWithin(t, 2*time.Minute, "the file is unsent", isQueued)
+
+	if runProgram("unlink", filepath.Join(dir, "f")) == nil || isQueued() {
+		t.Errorf("the removal has succeeded, or the file is still to be sent:\n%s", m.Log(20))
+	}
+}
+
 // TestUnsentFileYieldsToNewerWrite checks that an unsent file does not get in the way of a program
 // that is writing the same file again when the store returns.
 func TestUnsentFileYieldsToNewerWrite(t *testing.T) {

@@ -113,6 +113,10 @@ func (e *Env) WithdrawUnsent(dir uint64, pattern string) {
 	}
 }
 
+// SupersedeUnsent keeps the unsent file for path from being uploaded. A program is about to remove or
+// rename that path, which shows what it wants even if that fails.
+func (e *Env) SupersedeUnsent(path dfs.Path) { e.resender.Supersede(path) }
+
 // every calls fn for each active file once per interval.
 func (e *Env) every(ctx context.Context, interval time.Duration, name string, fn func(*File)) {
 	e.Host.Go(name, func() {

@@ -130,7 +130,7 @@ func (r *Resender) HasPending() bool {
 }
 
 // Supersede leaves the unsent file for path, if there is one, to an operator, because a program is
-// writing that file again.
+// writing, removing or renaming that file.
 func (r *Resender) Supersede(path dfs.Path) {
 	r.mu.Lock()
 	older := r.pending[path]
@@ -142,7 +142,7 @@ func (r *Resender) Supersede(path dfs.Path) {
 }
 
 var (
-	errSuperseded = errors.New("a program has written it again")
+	errSuperseded = errors.New("a program has written, removed or renamed its path")
 	errRemoved    = errors.New("a program may have tried to remove it")
 )
 

@@ -212,6 +212,7 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 		return err
 	}
 
+	fs.Files.SupersedeUnsent(path)
 	fs.Files.WithdrawUnsent(header.NodeId, "*") // The program may be emptying the directory.
 
 	c := fs.Callers.Client(header.Caller)
@@ -262,6 +263,9 @@ func (fs *FS) Rename(_ <-chan struct{}, in *fuse.RenameIn, oldName, newName stri
 	if from == to || alreadyRenamed(c, fs.Inodes, &in.InHeader, source, target, to) {
 		return fuse.OK
 	}
+
+	fs.Files.SupersedeUnsent(from)
+	fs.Files.SupersedeUnsent(to)
 	if err := fs.Files.FinishUploads(from); err != nil {
 		return fs.Errno(err)
 	}
