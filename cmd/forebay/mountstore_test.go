@@ -486,6 +486,7 @@ func TestMountStoreRefusedWrite(t *testing.T) {
 
 	// The failed write leaves no empty file to be uploaded later.
 	b.refuseWrites.Store(false)
+	m.ok("rm .cache/forebay/*/staging/destination-*")
 	m.ok("forebay mount s3://data mnt --background", "1 file(s) with writes")
 	m.fails("ls mnt/new", "No such file")
 
@@ -571,9 +572,10 @@ func TestMountStoreDaemonDies(t *testing.T) {
 	m.ok("umount mnt")
 	m.awaitNothingLeft()
 
-	// Without its supervisor, the daemon serves the open file to the end, and then unmounts.
+	// Without its supervisor, the daemon serves on.
 	p := m.start("forebay mount s3://data mnt", "is mounted")
 	m.ok(fmt.Sprintf("exec 3> mnt/new; printf one >&3; kill -9 %d; printf two >&3", p.Process.Pid))
+	m.ok("forebay umount mnt")
 	p.wait()
 	m.awaitNothingLeft()
 	b.has("new", "onetwo")

@@ -65,7 +65,7 @@ type Store struct {
 	// encrypts by default.
 	opaqueVersions atomic.Bool
 	nextSweep      atomic.Int64 // in Unix nanoseconds
-	uploader       string       // see ufs.Sweeper; empty, or ends with a hyphen
+	uploader       string       // see uploaderDigits; may be empty
 	// recordsStay is set once the deletion of an upload's record has been denied. Later uploads
 	// have no record, because each would leave one behind.
 	recordsStay atomic.Bool

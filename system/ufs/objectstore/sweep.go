@@ -91,7 +91,8 @@ func (s *Store) newRecord(key string, u Upload) uploadRecord {
 }
 
 func (s *Store) recordOf(key, id string) uploadRecord {
-	name := fmt.Sprintf("%s%s%016x", recordPrefix, s.uploader, s.h.Rand().Uint64())
+	random := fmt.Sprintf("%016x", s.h.Rand().Uint64())
+	name := recordPrefix + s.uploader + random[len(s.uploader):] // Only names of this length are hidden.
 	return uploadRecord{Key: key, ID: id, at: s.key(name)}
 }
 
@@ -131,8 +132,11 @@ func (s *Store) sweepIfDue(ctx context.Context) {
 	}
 }
 
+// uploaderDigits is how much of the random part of a record's name is a hash of its uploader.
+const uploaderDigits = 8
+
 // SetUploader implements ufs.Sweeper.
-func (s *Store) SetUploader(id string) { s.uploader = id + "-" }
+func (s *Store) SetUploader(id string) { s.uploader = ufs.Digest(id)[:uploaderDigits] }
 
 // Sweep implements ufs.Sweeper.
 func (s *Store) Sweep(ctx context.Context) { s.sweep(ctx, s.uploader != "") }

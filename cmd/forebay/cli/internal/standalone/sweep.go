@@ -16,7 +16,7 @@ const sweepTimeout = 10 * time.Second
 // image may have copied it to others.
 func (s *Store) uploader() string {
 	hostname, _ := os.Hostname() // The directory's name has a random part too.
-	return ufs.Digest(hostname + " " + s.Dir.Path)
+	return hostname + " " + s.Dir.Path
 }
 
 // sweepUploads aborts the uploads that earlier runs have left unfinished, which the store bills. It
