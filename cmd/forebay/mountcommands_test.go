@@ -286,7 +286,7 @@ func TestOrdinaryToolsForOtherUsers(t *testing.T) {
 			m.ok("forebay umount mnt")
 
 			if kind == "standalone" {
-				m.fails(mount+" -O dir_mode=777", "would open its private files")
+				m.fails(mount+" -O dir_mode=777", "private files")
 				m.ok(mount, "private on another mount")
 				staysPrivate("true", "moved/renamed")
 				m.ok("forebay umount mnt")

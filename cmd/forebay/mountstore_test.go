@@ -233,13 +233,16 @@ func TestMountStoreForOtherUsers(t *testing.T) {
 	}
 
 	const closed = mount + " --allow-other -O file_mode=600 -O dir_mode=700"
-	m.fails("umount mnt; "+closed+fmt.Sprint(" -O owner=", otherUser), "would open its private files")
+	m.fails("umount mnt; "+closed+fmt.Sprint(" -O owner=", otherUser), "private files")
 	m.ok(closed)
 	m.ok("umask 077; echo secret > mnt/private; chmod 400 mnt/private")
 	m.as(otherUser).fails("cat mnt/private", "Permission denied")
 
+	// Now only the options keep the files private.
+	m.fails("rm -f mnt/private; umount mnt; "+mount+" --allow-other", "private files")
+
 	// A directory keeps modes itself.
-	m.ok("umount mnt; mkdir dir; touch dir/f; forebay mount dir mnt --background --allow-other")
+	m.ok("mkdir dir; touch dir/f; forebay mount dir mnt --background --allow-other")
 	m.ok("chmod 600 mnt/f; stat -c %A dir/f; umount mnt", "-rw-------")
 }
 
@@ -263,6 +266,20 @@ func TestMountStoreKeepsPrivateModes(t *testing.T) {
 	m.ok("forebay umount mnt; rm -r cache/s3-*/state/journal")
 	m.fails(mount, "private files")
 	m.ok("rm -r cache/s3-*/state; "+mount+"; stat -c %A mnt/file; forebay umount mnt", "-rw-r--r--")
+}
+
+// TestMountStoreSearchesForPrivateModes checks that other options empty a cache without private
+// files, even if its last unmount has not recorded that it has none.
+func TestMountStoreSearchesForPrivateModes(t *testing.T) {
+	t.Parallel()
+	b := newBucket(t, "file", "public")
+	m := newMachine(t, root).with(b.variables()...)
+	const mount = "forebay mount s3://data mnt --background --cache-dir cache --allow-other"
+	m.ok("mkdir mnt; " + mount + "; cat mnt/file; forebay umount mnt")
+
+	m.ok(`sed -i -E 's/("unrestricted": ?)true/\1false/' cache/s3-*/mount.json`)
+	m.ok(`grep -E '"unrestricted": ?false' cache/s3-*/mount.json`)
+	m.ok(mount+" -O file_mode=664; stat -c %A mnt/file; forebay umount mnt", "cache was emptied", "-rw-rw-r--")
 }
 
 // TestMountStoreUploadsCacheOnlyFiles checks that an unmount uploads files that another client has

@@ -281,13 +281,6 @@ func (s *Store) start(ctx context.Context, access drivers.Access, options map[st
 		loadedWith += access.Commit // An imported dataset snapshot keeps its store mounted.
 	}
 
-	open := record.Shared && !admitsOnlyCaller(options)
-	if loadedWith != record.Options && open && !record.SnapshotsOnly && s.Dir.HasState() {
-		return dfs.Errorf(dfs.Conflict, "mount", s.store.URI, "its cache was filled with other options (%s), and "+
-			"emptying it would open its private files to other users: give those options, or mount once with the "+
-			"new ones but without --allow-other", record.Options)
-	}
-
 	if loadedWith != record.Options && s.repository == nil && s.Dir.HasState() {
 		record.EarlierOptions = record.Options
 	}
@@ -392,25 +385,47 @@ func (s *Store) startEmpty(ctx context.Context) error {
 // discard removes the state of earlier runs, after it has uploaded the files that they left
 // pending.
 func (s *Store) discard(ctx context.Context) error {
-	if s.Dir.HasState() && !s.Dir.Record.Persisted {
-		if err := s.startServers(ctx); err != nil {
-			return err
-		}
-		if err := s.Persist(ctx, func(int) {}); err != nil {
-			return fmt.Errorf("%w; if this repeats, mount with the earlier options", err)
-		}
+	if !s.Dir.HasState() {
+		return s.Dir.RemoveState()
+	}
 
-		s.recordRestrictions()
-		if err := s.stopServers(); err != nil {
+	record := &s.Dir.Record
+	if !record.Persisted || (s.Dir.HoldsRestrictions() && !admitsOnlyCaller(s.cfg.Options)) {
+		if err := s.settle(ctx); err != nil {
 			return err
 		}
 	}
 
-	why := "it was filled with other options " + s.Dir.Record.Options
-	if err := s.checkEmptying(!s.Dir.HoldsRestrictions(), why); err != nil {
+	why := "it was filled with other options " + record.Options
+	if describeOptions(s.cfg.Options) == record.Options {
+		why = "it was filled from another store with the same URI"
+	}
+	if err := s.checkEmptying(!s.Dir.HoldsRestrictions() && !s.replacesSharedModes(), why); err != nil {
 		return err
 	}
 	return s.Dir.RemoveState()
+}
+
+// settle runs the servers of earlier runs, to upload their pending files and to look for private
+// ones. After an error, the caller must call Close.
+func (s *Store) settle(ctx context.Context) error {
+	err := s.startServers(ctx)
+	if dfs.IsKind(err, dfs.Corrupted) && s.Dir.Record.Persisted {
+		return nil // The cache may still have private files, as its record says.
+	} else if err != nil {
+		return err
+	}
+
+	if !s.Dir.Record.Persisted {
+		if err := s.Persist(ctx, func(int) {}); err != nil {
+			return fmt.Errorf("%w; if this repeats, mount with the earlier options", err)
+		}
+	}
+
+	if err := s.recordRestrictions(ctx); err != nil {
+		return err
+	}
+	return s.stopServers()
 }
 
 // YieldDiskSpace evicts cached data until the cache's disk has the given bytes free, if it can. It
@@ -605,7 +620,11 @@ func (s *Store) Close() error {
 	if s.stopRecording != nil {
 		s.stopRecording()
 		s.Dir.Record.UsedBytes = s.cluster.CachedBytes()
-		s.recordRestrictions()
+
+		ctx, cancel := s.h.WithTimeout(context.Background(), restrictionsTimeout)
+		defer cancel()
+		_ = s.recordRestrictions(ctx) // The search is repeated before other options empty the cache.
+
 		_ = s.Dir.Save() // With the old record, the next run assumes a crash, which is harmless.
 	}
 	return s.stopServers()
