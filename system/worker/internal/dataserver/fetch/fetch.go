@@ -101,15 +101,16 @@ type Fetcher struct {
 	// Counters may be read at any time.
 	Counters Counters
 
-	mu         sync.Mutex
-	inFlight   map[pageKey]*pageFetch
-	fragments  fragmentCache
-	demands    flow.RecentMap[dfs.FileVersion, *fileDemand]
-	hashChecks flow.RecentMap[dfs.FileVersion, *hashCheck]
-	queues     map[queueKey]*guessQueue
-	holders    []*reader // readers that hold memory
-	waiting    int       // readers that are waiting for memory
-	reclaiming bool      // whether the reclaim goroutine is running
+	mu           sync.Mutex
+	inFlight     map[pageKey]*pageFetch
+	fragments    fragmentCache
+	demands      flow.RecentMap[dfs.FileVersion, *fileDemand]
+	hashChecks   flow.RecentMap[dfs.FileVersion, *hashCheck]
+	hashedRanges int64 // the lookups in hashChecks
+	queues       map[queueKey]*guessQueue
+	holders      []*reader // readers that hold memory
+	waiting      int       // readers that are waiting for memory
+	reclaiming   bool      // whether the reclaim goroutine is running
 }
 
 // A ranged read has a size limit, toward which each page counts as at least minFetchBytes. This

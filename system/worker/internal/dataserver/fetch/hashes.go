@@ -1,7 +1,10 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
+	"hash/crc32"
+	"slices"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -14,15 +17,18 @@ import (
 
 // A file whose fingerprint is a hash of its content is hashed from its start, as far as its pages
 // have arrived. A page that arrives early is read back from the cache when its turn comes. So every
-// byte is hashed once, in whatever order and ranges the file is fetched.
+// byte is hashed once, in whatever order and ranges the file is fetched. A page that is fetched
+// again is only compared with a checksum of what was hashed.
 //
 // The page that completes the file is neither served nor cached before the verdict, so no reader
 // gets all of a damaged file. Readers may have got its other pages, and must not continue with new
 // ones. So the file's misses keep failing until a reader starts over.
 
 const (
-	// maxHashChecks limits the unfinished checks. A forgotten one starts again from the cache.
+	// maxHashChecks limits the checks. A forgotten one starts again from the cache.
 	maxHashChecks = 1 << 15
+	// maxHashedRanges limits the checksums of all checks, which are forgotten after so many ranges.
+	maxHashedRanges = 1 << 22
 	// damageMemory is how long misses fail after a mismatch, if no reader starts over.
 	damageMemory = 5 * time.Minute
 	// retryTime is how long clients repeat a failed read by themselves.
@@ -34,10 +40,17 @@ type hashCheck struct {
 	mu       *host.Mutex
 	hash     ufs.ContentCheck
 	next     int64            // the number of bytes that have been hashed
+	prefixes []prefixSum      // one for the end of each range that has been hashed, in order
 	arriving map[int64][]byte // pages that may not be cached yet, by offset
 
 	failedAt  time.Time // zero unless the file is damaged
 	restartAt time.Time // from then on, a fetch of the first page begins a new check
+}
+
+// prefixSum is the checksum of a file's bytes before end.
+type prefixSum struct {
+	end    int64
+	crc32c uint32
 }
 
 // checkHash must be called with each range that has been fetched, before it is served or cached.
@@ -69,14 +82,24 @@ func (f *Fetcher) checkHash(
 	if c.refuses(offset, f.h.Now()) {
 		return nil, f.errDamaged(m)
 	}
-	if c.hash == nil || offset < c.next { // These bytes replace some that were hashed.
-		c.hash, c.next, c.failedAt = checker.CheckContent(m.Fingerprint, ref.Length), 0, time.Time{}
+	if c.hash == nil {
+		c.hash, c.failedAt = checker.CheckContent(m.Fingerprint, ref.Length), time.Time{}
+		c.next, c.prefixes = 0, nil
 	}
 
-	c.arriving[offset] = data
-	f.advance(c, ref)
-	if c.next < ref.Length || c.hash.Matches() {
-		return func() { f.noteCached(c, ref, offset) }, nil
+	repeated := min(max(c.next-offset, 0), int64(len(data))) // the bytes that have been hashed before
+	switch differs := c.differs(offset, data[:repeated]); {
+	case differs && c.next == ref.Length: // The file has passed, so only this range is damaged.
+		return nil, f.errDamaged(m)
+	case differs: // Either may be damaged.
+	case repeated == int64(len(data)):
+		return func() { f.noteCached(c, ref, -1) }, nil
+	default:
+		c.arriving[offset+repeated] = data[repeated:]
+		f.advance(c, ref)
+		if c.next < ref.Length || c.hash.Matches() {
+			return func() { f.noteCached(c, ref, offset+repeated) }, nil
+		}
 	}
 
 	c.hash, c.failedAt, c.restartAt = nil, f.h.Now(), f.h.Now()
@@ -109,6 +132,11 @@ func (f *Fetcher) hashCheckOf(file dfs.FileVersion) *hashCheck {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 
+	f.hashedRanges++
+	if f.hashedRanges%maxHashedRanges == 0 {
+		f.hashChecks.Clear()
+	}
+
 	c := f.hashChecks.Get(file)
 	if c == nil {
 		c = &hashCheck{mu: host.NewMutex(f.h), arriving: map[int64][]byte{}}
@@ -123,12 +151,38 @@ func (c *hashCheck) refuses(offset int64, now time.Time) bool {
 	return !c.failedAt.IsZero() && !startsOver && now.Sub(c.failedAt) < damageMemory
 }
 
+// write hashes data, which begins at c.next.
+func (c *hashCheck) write(data []byte) {
+	_, _ = c.hash.Write(data)
+	sum, _ := c.sumBefore(c.next)
+	c.next += int64(len(data))
+	c.prefixes = append(c.prefixes, prefixSum{c.next, crc32.Update(sum, castagnoli, data)})
+}
+
+// sumBefore returns the checksum of the bytes before end, if a hashed range begins or ends there.
+func (c *hashCheck) sumBefore(end int64) (sum uint32, known bool) {
+	i, found := slices.BinarySearchFunc(c.prefixes, end, func(p prefixSum, end int64) int {
+		return cmp.Compare(p.end, end)
+	})
+	if !found {
+		return 0, end == 0
+	}
+	return c.prefixes[i].crc32c, true
+}
+
+// differs reports whether data is known to differ from the bytes that were hashed at offset. It is
+// known for whole pages.
+func (c *hashCheck) differs(offset int64, data []byte) bool {
+	before, startKnown := c.sumBefore(offset)
+	after, endKnown := c.sumBefore(offset + int64(len(data)))
+	return startKnown && endKnown && crc32.Update(before, castagnoli, data) != after
+}
+
 // advance hashes the bytes from c.next on that are at hand.
 func (f *Fetcher) advance(c *hashCheck, ref *blockstore.Ref) {
 	for c.next < ref.Length {
 		if data := c.arriving[c.next]; data != nil {
-			_, _ = c.hash.Write(data)
-			c.next += int64(len(data))
+			c.write(data)
 		} else if !f.hashCached(c, ref) {
 			return
 		}
@@ -149,12 +203,11 @@ func (f *Fetcher) hashCached(c *hashCheck, ref *blockstore.Ref) bool {
 		return false
 	}
 
-	_, _ = c.hash.Write(buffer.Bytes())
-	c.next = end
+	c.write(buffer.Bytes())
 	return true
 }
 
-// noteCached ends a call of checkHash.
+// noteCached ends a call of checkHash. offset is that of its entry in c.arriving, or -1.
 func (f *Fetcher) noteCached(c *hashCheck, ref *blockstore.Ref, offset int64) {
 	_ = c.mu.Lock(context.WithoutCancel(f.ctx)) // Its holder stops reading when f.ctx ends.
 	defer c.mu.Unlock()

@@ -7,6 +7,7 @@ import (
 	"hash"
 	"io"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -21,7 +22,8 @@ import (
 // hashingStore gives every file the fingerprint sum.
 type hashingStore struct {
 	ufs.Store
-	sum string
+	sum         string
+	hashedBytes atomic.Int64
 }
 
 type hashedReader struct {
@@ -38,13 +40,19 @@ func (s *hashingStore) Open(ctx context.Context, path string, offset, length int
 
 type sumCheck struct {
 	hash.Hash
-	sum string
+	store *hashingStore
+	sum   string
+}
+
+func (c sumCheck) Write(p []byte) (int, error) {
+	c.store.hashedBytes.Add(int64(len(p)))
+	return c.Hash.Write(p)
 }
 
 func (c sumCheck) Matches() bool { return hex.EncodeToString(c.Sum(nil)) == c.sum }
 
-func (*hashingStore) CheckContent(sum string, _ int64) ufs.ContentCheck {
-	return sumCheck{sha256.New(), sum}
+func (s *hashingStore) CheckContent(sum string, _ int64) ufs.ContentCheck {
+	return sumCheck{sha256.New(), s, sum}
 }
 
 func TestDamagedFileFailsAndIsDropped(t *testing.T) {
@@ -55,21 +63,25 @@ func TestDamagedFileFailsAndIsDropped(t *testing.T) {
 	}
 }
 
-func testDamagedFile(t *testing.T, pages []int64) {
+// setupHashed returns a fixture whose file has a hash, and a function that reads one of its pages.
+func setupHashed(t *testing.T, pages int) (*fixture, *hashingStore, func(page int64) error) {
 	store := new(hashingStore)
-	f := setup(t, int64(len(pages))*mib-1, func(c *fetch.Config, _ *blockstore.Config) {
+	f := setup(t, int64(pages)*mib-1, func(c *fetch.Config, _ *blockstore.Config) {
 		c.Mount = func(context.Context, dfs.MountID) (ufs.Store, error) { return store, nil }
 	})
 
 	sum := sha256.Sum256(f.content)
 	store.Store, store.sum = f.ufs, hex.EncodeToString(sum[:])
 	f.ref.Fingerprint = store.sum
-	read := func(page int64) error {
+	return f, store, func(page int64) error {
 		defer time.Sleep(time.Millisecond) // The page is cached after it is served.
 		return f.fetcher.Read(t.Context(), fetch.Request{File: f.ref, Offset: page * mib, Length: mib},
 			func(fetch.Piece) error { return nil })
 	}
+}
 
+func testDamagedFile(t *testing.T, pages []int64) {
+	f, _, read := setupHashed(t, len(pages))
 	damaged := slices.Clone(f.content)
 	damaged[pages[0]*mib]++
 	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, damaged)
@@ -92,5 +104,36 @@ func testDamagedFile(t *testing.T, pages []int64) {
 		if err := read(page); err != nil {
 			t.Fatalf("reading page %d of the repaired file: %v", page, err)
 		}
+	}
+}
+
+// TestRefetchedPageIsOnlyCompared checks that evictions neither repeat nor end a check, and that a
+// damaged page of a checked file is refused.
+func TestRefetchedPageIsOnlyCompared(t *testing.T) { testenv.Virtual(t, testRefetchedPage) }
+
+func testRefetchedPage(t *testing.T) {
+	f, store, read := setupHashed(t, 6)
+	ref, _ := fetch.Ref(f.ref)
+	for _, pages := range [][]int64{{0, 1, 2}, {1, 3, 4, 5}, {0, 1, 2, 3, 4, 5}} {
+		for _, page := range pages {
+			if err := read(page); err != nil {
+				t.Fatalf("reading page %d of %v: %v", page, pages, err)
+			}
+		}
+		f.store.Free(ref.File.Inode, ref.File.Version)
+	}
+
+	if got := store.hashedBytes.Load(); got != ref.Length {
+		t.Errorf("%d bytes were hashed, want %d", got, ref.Length)
+	}
+
+	damaged := slices.Clone(f.content)
+	damaged[3*mib]++
+	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, damaged)
+	if err := read(3); !dfs.IsKind(err, dfs.Stale) || f.store.Has(ref, 3*mib) {
+		t.Errorf("reading a damaged page: %v, cached: %v", err, f.store.Has(ref, 3*mib))
+	}
+	if err := read(5); err != nil {
+		t.Errorf("reading an intact page: %v", err)
 	}
 }
