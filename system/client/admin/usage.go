@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"iter"
+	"math"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -18,14 +19,22 @@ import (
 // For the superuser, it takes one request, whatever the tree's size. For others, the master visits
 // the entries of each directory that has subdirectories, some thousands in each request.
 func (c *Client) KnownUsage(ctx context.Context, path dfs.Path) (*pb.Usage, error) {
+	return c.KnownUsageUpTo(ctx, path, math.MaxInt64)
+}
+
+// KnownUsageUpTo is like KnownUsage, but sends no more requests once it has counted the given number
+// of files and directories. If that leaves out a part of the tree, the result's Next is not empty.
+func (c *Client) KnownUsageUpTo(ctx context.Context, path dfs.Path, entries int64) (*pb.Usage, error) {
 	total, err := c.usagePart(ctx, &pb.GetUsage{Path: string(path)})
-	for err == nil && total.Next != "" {
+	for err == nil && total.Next != "" && total.Files+total.Directories < entries {
 		var part *pb.Usage
 		part, err = c.usagePart(ctx, &pb.GetUsage{Path: string(path), After: total.Next})
 		if err != nil {
 			return nil, err
 		}
-		addUsage(total, part)
+
+		rpc.AddUsage(total, part)
+		total.Next = part.Next
 	}
 	return total, err
 }
@@ -34,19 +43,6 @@ func (c *Client) KnownUsage(ctx context.Context, path dfs.Path) (*pb.Usage, erro
 // zero only if the tree is empty.
 func (c *Client) ShallowUsage(ctx context.Context, path dfs.Path) (*pb.Usage, error) {
 	return c.usagePart(ctx, &pb.GetUsage{Path: string(path), Shallow: true})
-}
-
-// addUsage adds the next part of a tree to total.
-func addUsage(total, part *pb.Usage) {
-	total.Files += part.Files
-	total.Directories += part.Directories
-	total.Bytes += part.Bytes
-	total.Unloaded += part.Unloaded
-	total.PolicySettings += part.PolicySettings
-	total.Hidden += part.Hidden
-	total.Oldest = min(total.Oldest, part.Oldest)
-	total.Newest = max(total.Newest, part.Newest)
-	total.Next = part.Next
 }
 
 func (c *Client) usagePart(ctx context.Context, op *pb.GetUsage) (*pb.Usage, error) {

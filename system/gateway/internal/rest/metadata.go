@@ -192,23 +192,27 @@ func usageOf(u *proto.Usage) Usage {
 // them takes a walk of the tree.
 const maxSummaryEntries = 10_000
 
+// maxCountedEntries ends the count of a tree that the master must walk, as it does for all callers
+// but the superuser.
+const maxCountedEntries = 100_000
+
 // Summary describes the part of a tree that the namespace knows. Unlike Usage, it never makes the
-// leader list an under store, so it is cheap for a tree of any size.
+// leader list an under store, and its cost is bounded for a tree of any size.
 type Summary struct {
 	Usage
-	Complete    bool   `json:"complete" doc:"All directories of the tree have been listed, so the totals are final."`
+	Complete    bool   `json:"complete" doc:"All directories have been listed and counted, so the totals are final."`
 	CachedBytes *int64 `json:"cachedBytes,omitempty" doc:"Only for a complete, readable tree of up to 10,000 entries."`
 
 	CachedUncertain bool `json:"cachedUncertain,omitempty" doc:"A worker did not answer, so more may be cached."`
 }
 
 func getSummary(ctx context.Context, c auth.Caller, p dfs.Path, _ PathParam) (*body[Summary], error) {
-	u, err := admin.For(c.Client).KnownUsage(ctx, p)
+	u, err := admin.For(c.Client).KnownUsageUpTo(ctx, p, maxCountedEntries)
 	if err != nil {
 		return nil, err
 	}
 
-	summary := Summary{Usage: usageOf(u), Complete: u.Unloaded == 0}
+	summary := Summary{Usage: usageOf(u), Complete: u.Unloaded == 0 && u.Next == ""}
 	// A walk would import the directories that were never listed, and so could take hours.
 	if summary.Complete && u.Files+u.Directories <= maxSummaryEntries {
 		cached, uncertain, err := admin.CachedBytes(ctx, c.Client, p)

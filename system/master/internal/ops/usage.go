@@ -90,11 +90,8 @@ func (v *view) usage(p dfs.Path) (*proto.Usage, error) {
 		return nil, err
 	}
 
-	out := &proto.Usage{
-		Path: string(p), Inode: uint64(n.ID), Directory: n.IsDir(), Files: u.Files, Directories: u.Directories,
-		Bytes: u.Bytes, Unloaded: u.Unloaded, QuotaInodes: u.Quota.Inodes, QuotaBytes: u.Quota.Bytes,
-		Oldest: u.Oldest, Newest: u.Newest, PolicySettings: u.PolicySettings,
-	}
+	out := usageToProto(&u)
+	out.Path, out.Inode, out.Directory = string(p), uint64(n.ID), n.IsDir()
 
 	if mount, _ := v.state.Mounts().Resolve(p); mount != nil && n.IsDir() && !n.Loaded {
 		out.Unloaded++
@@ -139,5 +136,13 @@ func (x *Executor) ExceededQuotas(limit int) (problems []string) {
 		if from == 0 || len(problems) == limit {
 			return problems
 		}
+	}
+}
+
+func usageToProto(u *namespace.Usage) *proto.Usage {
+	return &proto.Usage{
+		Files: u.Files, Directories: u.Directories, Bytes: u.Bytes, Unloaded: u.Unloaded,
+		QuotaInodes: u.Quota.Inodes, QuotaBytes: u.Quota.Bytes,
+		Oldest: u.Oldest, Newest: u.Newest, PolicySettings: u.PolicySettings,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 )
 
 // usagePart is the number of entries that one GetUsage visits. The client then asks for the next
@@ -127,13 +128,7 @@ func (c *usageCounter) count(n *inodestore.Inode, path string) error {
 		return c.countEntries(n, path+"/", "")
 	}
 
-	c.usage.Files += u.Files
-	c.usage.Directories += u.Directories
-	c.usage.Bytes += u.Bytes
-	c.usage.Unloaded += u.Unloaded
-	c.usage.PolicySettings += u.PolicySettings
-	c.usage.Oldest = min(c.usage.Oldest, u.Oldest)
-	c.usage.Newest = max(c.usage.Newest, u.Newest)
+	rpc.AddUsage(c.usage, usageToProto(&u))
 	return nil
 }
 

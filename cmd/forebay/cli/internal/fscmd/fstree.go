@@ -41,7 +41,8 @@ func (j *treeJob) run(
 	ctx context.Context, c *client.Client, path dfs.Path, spec *pb.JobSpec, direct func() error,
 ) error {
 	if !j.background {
-		if u, err := admin.For(c).KnownUsage(ctx, path); err != nil || u.Files+u.Directories < largeTree {
+		u, err := admin.For(c).KnownUsageUpTo(ctx, path, largeTree)
+		if err != nil || u.Files+u.Directories < largeTree {
 			return direct()
 		}
 		workers, err := admin.For(c).Workers(ctx)

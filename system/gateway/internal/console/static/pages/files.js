@@ -179,10 +179,10 @@ function totals(summary) {
   return stats(
     ["Files", atLeast + count(files), complete
       ? directories > 0 && `including those in ${plural(directories, "subdirectory", "subdirectories")}`
-      : "Some directories have not been listed yet"],
+      : "Some directories have not been listed or counted"],
     ["Size", atLeast + bytes(summary.bytes), quota.bytes ? `of a quota of ${bytes(quota.bytes)}` : "No quota"],
     ["Cached", cachedPercent(summary, share), cachedBytes === undefined
-      ? `Not counted ${complete ? "for large or partly private trees" : "until the whole tree has been listed"}`
+      ? `Not counted ${complete ? "for large or partly private trees" : "for large trees, or until all is listed"}`
       : [bar(share), bytes(cachedBytes)]]);
 }
 
