@@ -1,12 +1,11 @@
 package cmdline
 
 import (
+	"encoding/json/jsontext"
 	"errors"
 	"regexp"
 	"strings"
 	"unicode/utf8"
-
-	"github.com/hashicorp/go-envparse"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/textfile"
@@ -58,11 +57,11 @@ func optionValue(key, text string) (string, error) {
 	first, _ := utf8.DecodeRuneInString(value)
 	switch start := comment.FindStringIndex(text); {
 	case first == '"' || first == '\'':
-		parsed, err := envparse.Parse(strings.NewReader("value=" + value))
-		if err != nil || !quotedValue.MatchString(value) {
+		var ok bool
+		value, ok = unquote(value)
+		if !ok {
 			return "", errors.New("is not one quoted string: check its quotes, and put backslashes in single quotes")
 		}
-		value = parsed["value"]
 	case strings.ContainsRune("“”„‘’", first):
 		return "", errors.New("begins with a typographic quote: use ' or \"")
 	case start != nil && !holdsSecret(key):
@@ -75,4 +74,20 @@ func optionValue(key, text string) (string, error) {
 		return "", errors.New("is in another encoding: save the file as UTF-8")
 	}
 	return value, nil
+}
+
+// unquote decodes a quotedValue. It does not decode text that is not UTF-8, which the caller refuses.
+func unquote(text string) (value string, ok bool) {
+	match := quotedValue.FindStringSubmatch(text)
+	if match == nil {
+		return "", false
+	}
+
+	quoted := match[1]
+	if quoted[0] == '\'' || !utf8.ValidString(quoted) {
+		return quoted[1 : len(quoted)-1], true
+	}
+
+	decoded, err := jsontext.AppendUnquote(nil, quoted)
+	return string(decoded), err == nil
 }

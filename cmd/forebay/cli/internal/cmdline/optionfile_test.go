@@ -24,6 +24,8 @@ func TestOptionFile(t *testing.T) {
 		{`secret_key=#a#b$c${d}=\n'e";f`, "secret_key", `#a#b$c${d}=\n'e";f`},
 		{`secret_key='a #b $c\n' # prod`, "secret_key", `a #b $c\n`},
 		{`secret_key="a #b $c\"\n"`, "secret_key", "a #b $c\"\n"},
+		{`secret_key="\/\ud83d\ude00"`, "secret_key", "/😀"},
+		{"secret_key='a\tb'", "secret_key", "a\tb"},
 		{`credentials={"type": "x"}`, "credentials", `{"type": "x"}`},
 	} {
 		got, err := readText(t, test[0])
@@ -37,6 +39,7 @@ func TestOptionFileRefused(t *testing.T) {
 	for _, line := range []string{
 		"secret_key=HIDDEN #x", `secret_key="HIDDEN`, `secret_key="HID"DEN`, `secret_key="HIDDEN\q"`,
 		"secret_key=“HIDDEN”", "secret_key=HIDDEN\xe9", "owner=HIDDEN ; why", "HIDDEN=", "[HIDDEN]",
+		"secret_key=\"HIDDEN\xe9\"", `secret_key="HIDDEN\ud83d"`,
 	} {
 		_, err := readText(t, "a=b\r\n"+line)
 		if err == nil || !strings.Contains(err.Error(), "line 2") || strings.Contains(err.Error(), "HID") {
