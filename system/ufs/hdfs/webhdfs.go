@@ -103,6 +103,16 @@ func (s *Store) newWebRead(c *client, name string, st *hdfs.FileStatus, offset, 
 		return nil, errMissingBlock
 	}
 
+	defaults, err := c.ServerDefaults() // The client asks only once.
+	if err != nil {
+		return nil, err
+	}
+	if defaults.EncryptDataTransfer || s.pool.options.DataTransferProtection == hdfs.DataTransferProtectionPrivacy {
+		if err := r.requireTLS(); err != nil {
+			return nil, err
+		}
+	}
+
 	r.query = url.Values{
 		"op": {"OPEN"}, "offset": {fmt.Sprint(offset)}, "length": {fmt.Sprint(length)},
 		"namenoderpcaddress": {c.nameNodeAddress()},
@@ -116,6 +126,19 @@ func (s *Store) newWebRead(c *client, name string, st *hdfs.FileStatus, offset, 
 	r.query.Set("delegation", token)
 	return r, err
 }
+
+// requireTLS leaves out the DataNodes that would get the token and send the data unencrypted.
+func (r *webRead) requireTLS() error {
+	r.nodes = slices.DeleteFunc(r.nodes, func(d dataNode) bool { return !d.hasHTTPS() })
+	if len(r.nodes) == 0 {
+		return dfs.Errorf(dfs.UnsupportedFeature, "", "", "the cluster encrypts its data transfers, but erasure-coded "+
+			"files are read through the DataNodes' WebHDFS, which has no HTTPS: set their dfs.http.policy to "+
+			"HTTPS_ONLY or HTTP_AND_HTTPS")
+	}
+	return nil
+}
+
+func (d dataNode) hasHTTPS() bool { return d.idField("infoSecurePort").Uint() != 0 }
 
 // builtInDataUnits has the number of data blocks in a group for each of Hadoop's own erasure coding
 // policies, of which the NameNode sends only the ID. Their cells have builtInCellBytes.
@@ -224,7 +247,7 @@ func explainWebFailures(ctx context.Context, failures []*dataNodeError) error {
 // get sends r to d, with TLS if d offers that. Its errors omit the query, which may have a token.
 func (w *webHDFS) get(ctx context.Context, d dataNode, r *webRead) (*http.Response, error) {
 	target := url.URL{Scheme: "http", Host: d.addressOn(d.host, "infoPort")}
-	if d.idField("infoSecurePort").Uint() != 0 {
+	if d.hasHTTPS() {
 		target = url.URL{Scheme: "https", Host: d.addressOn(d.idField("hostName").String(), "infoSecurePort")}
 	}
 
