@@ -34,6 +34,9 @@ func masterCommand() *cobra.Command {
 				return err
 			}
 
+			if err := node.SetDefaultSecretsKey(&loaded.Config.Security, os.Environ(), log); err != nil {
+				return err
+			}
 			if heap {
 				return node.RunHeapMaster(cmd.Context(), host.NewReal(), loaded.Config, log)
 			}

@@ -201,8 +201,9 @@ func testRolesStopAndComeBack(t *testing.T) {
 	s := &shell{
 		t: t, environ: []string{"FOREBAY_MASTERS=" + at(0), "FOREBAY_CLIENT_USER=root", "FOREBAY_CLIENT_TIMEOUT=30s"},
 	}
+	home := []string{"XDG_STATE_HOME=" + dir}
 	for life := range 2 {
-		m, w := begin(t, master...), begin(t, worker...)
+		m, w := beginIn(t, home, master...), begin(t, worker...)
 		s.waits("live", "--timeout", "20s", "admin", "report")
 		if life == 0 {
 			s.play("", "", []step{{line: "fs put -w MUST_CACHE - /kept", in: "by the worker alone"}})
@@ -237,9 +238,9 @@ func testRolesStopAndComeBack(t *testing.T) {
 	}
 
 	// A second master with the same ports and directories fails immediately.
-	taken := begin(t, master...)
+	taken := beginIn(t, home, master...)
 	s.waits("leader", "admin", "report")
-	if code, _, errs := forebay(t, nil, master...); code == exitOK || !strings.Contains(errs, "forebay: ") {
+	if code, _, errs := forebay(t, home, master...); code == exitOK || !strings.Contains(errs, "forebay: ") {
 		t.Errorf("a second master on the same ports: code %d, %s", code, errs)
 	}
 

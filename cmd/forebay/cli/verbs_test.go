@@ -144,7 +144,8 @@ func testVerbWithoutExecutor(t *testing.T) {
 	dir := t.TempDir()
 	port := freePorts(t, 2)
 	address, journal := fmt.Sprint("127.0.0.1:", port), fmt.Sprint("127.0.0.1:", port+1)
-	master := begin(t, "master", "--set", "master.address="+address, "--set", "master.http.address=",
+	master := beginIn(t, []string{"XDG_STATE_HOME=" + dir}, "master",
+		"--set", "master.address="+address, "--set", "master.http.address=",
 		"--set", "master.journal.address="+journal, "--set", "master.journal.dir="+dir+"/journal",
 		"--set", "master.metadata.dir="+dir+"/metadata")
 	defer master.end()

@@ -503,6 +503,7 @@ func startExpectingFailure(t *testing.T, role, config string) string {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, testenv.Forebay(t), role, "--config", config)
 	cmd.Dir = t.TempDir()
+	cmd.Env = append(os.Environ(), "XDG_STATE_HOME="+filepath.Join(filepath.Dir(config), "home")) // as in Node.Start
 	out, err := cmd.CombinedOutput()
 	if err == nil || ctx.Err() != nil {
 		t.Fatalf("the %s started, or hangs: %v\n%s", role, err, out)

@@ -375,6 +375,7 @@ func TestStartErrors(t *testing.T) {
 
 			cmd := exec.CommandContext(ctx, testenv.Forebay(t), c.args...)
 			cmd.Dir = t.TempDir()
+			cmd.Env = append(os.Environ(), "XDG_STATE_HOME="+cmd.Dir)
 			out, err := cmd.CombinedOutput()
 			if err == nil || ctx.Err() != nil {
 				t.Fatalf("it started, or hangs: %v\n%s", err, out)

@@ -16,9 +16,9 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cachedir"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/connection"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/fuse/control"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/userenv"
 )
 
 // mountStatus is the JSON form of a FUSE mount.
@@ -115,7 +115,7 @@ func findStatuses(ctx context.Context, args []string) ([]mountStatus, error) {
 // withUnfinished adds the mounts that have ended without uploading their files, unless all has
 // them.
 func withUnfinished(all []mountStatus) []mountStatus {
-	root, err := settings.CacheDir(os.Environ())
+	root, err := userenv.CacheDir(os.Environ())
 	if err != nil {
 		return all
 	}

@@ -18,13 +18,13 @@ import (
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cachedir"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/cmdline"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
-	"github.com/forebay/forebay/cmd/forebay/cli/internal/settings"
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/standalone"
 	"github.com/forebay/forebay/fuse"
 	"github.com/forebay/forebay/fuse/control"
 	"github.com/forebay/forebay/fuse/supervisor"
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/userenv"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/ufs"
@@ -135,7 +135,7 @@ func (s *storeFlags) cacheRoot(environ []string) (string, error) {
 		return filepath.Abs(s.cacheDir)
 	}
 
-	dir, err := settings.CacheDir(environ)
+	dir, err := userenv.CacheDir(environ)
 	if err != nil {
 		return "", dfs.Errorf(dfs.InvalidArgument, "mount", s.uri, "%v: give --cache-dir", err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/userenv"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/node"
 )
@@ -28,10 +29,17 @@ func Commands(con *console.Console, conf *settings.Loader, dialer *connection.Di
 			"  forebay worker --set worker.tiers=MEM:/dev/shm/forebay:8GiB,SSD:/ssd/forebay:200GiB")
 	worker.AddCommand(workerCommands(con, dialer, h)...)
 
+	runMaster := func(ctx context.Context, h host.Host, cfg *config.Config, log *slog.Logger) error {
+		if err := node.SetDefaultSecretsKey(&cfg.Security, conf.Environ, log); err != nil {
+			return err
+		}
+		return node.RunMaster(ctx, h, cfg, log)
+	}
+
 	return []*cobra.Command{
 		upCommand(con, conf, h),
 		roleCommand(con, conf, h, "master", "Run a master, which stores the namespace and coordinates the workers",
-			withSecretsKey(conf, node.RunMaster),
+			runMaster,
 			"  forebay master --config /etc/forebay/forebay.yaml\n"+
 				"  FOREBAY_MASTER_JOURNAL_DIR=/fast/journal forebay master --set master.address=10.0.0.1:19998"),
 		worker,
@@ -109,7 +117,7 @@ resume it.`,
 		Example: "  forebay up\n  forebay up --dir /tmp/forebay --masters 3 --workers 2",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if cfg.Dir == "" {
-				dir, err := settings.DataDir(conf.Environ)
+				dir, err := userenv.DataDir(conf.Environ)
 				if err != nil {
 					return dfs.Errorf(dfs.InvalidArgument, "start cluster", "", "%v: give --dir", err)
 				}

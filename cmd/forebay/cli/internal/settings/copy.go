@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/textfile"
+	"github.com/forebay/forebay/system/host/userenv"
 )
 
 // A Copy is a private copy of the configuration file that this build can always load, even if the
@@ -41,7 +42,7 @@ func (c *Copy) Update() (unknown []string, err error) {
 		return nil, err
 	}
 
-	named := cmp.Or(c.original.Flags.Config, lookup(c.original.Environ, "FOREBAY_CONFIG"))
+	named := cmp.Or(c.original.Flags.Config, userenv.Lookup(c.original.Environ, "FOREBAY_CONFIG"))
 	file := cmp.Or(named, config.DefaultFile)
 	text, err := textfile.Read(file)
 	if named == "" && errors.Is(err, os.ErrNotExist) {

@@ -13,6 +13,7 @@ import (
 	"github.com/forebay/forebay/system/config"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/trust"
+	"github.com/forebay/forebay/system/host/userenv"
 	"github.com/forebay/forebay/system/security/pki"
 )
 
@@ -69,7 +70,7 @@ func (conf *Loader) Load(more map[string]config.Flag) (*config.Loaded, error) {
 
 // checkFiles refuses a configuration file or certificates that any user could have planted.
 func (conf *Loader) checkFiles(certs string) error {
-	files := []string{cmp.Or(conf.Flags.Config, lookup(conf.Environ, "FOREBAY_CONFIG"), config.DefaultFile)}
+	files := []string{cmp.Or(conf.Flags.Config, userenv.Lookup(conf.Environ, "FOREBAY_CONFIG"), config.DefaultFile)}
 	if certs != "" {
 		for _, name := range []string{pki.CAFile, pki.CertFile, pki.KeyFile, pki.SecretsKeyFile} {
 			files = append(files, filepath.Join(certs, name))

@@ -1,4 +1,6 @@
-package settings
+// Package userenv finds variables and the user's directories in an environment, which has the form
+// of os.Environ.
+package userenv
 
 import (
 	"errors"
@@ -23,11 +25,11 @@ func StateDir(environ []string) (string, error) {
 
 // userDir follows the XDG Base Directory Specification, which says to ignore a relative path.
 func userDir(environ []string, variable, belowHome string) (string, error) {
-	if dir := lookup(environ, variable); filepath.IsAbs(dir) {
+	if dir := Lookup(environ, variable); filepath.IsAbs(dir) {
 		return filepath.Join(dir, "forebay"), nil
 	}
 
-	home := lookup(environ, "HOME")
+	home := Lookup(environ, "HOME")
 	if account, err := user.Current(); home == "" && err == nil { // mount(8) and services may set no $HOME.
 		home = account.HomeDir
 	}
@@ -37,8 +39,8 @@ func userDir(environ []string, variable, belowHome string) (string, error) {
 	return filepath.Join(home, belowHome, "forebay"), nil
 }
 
-// lookup returns the last value of a variable, or "".
-func lookup(environ []string, name string) string {
+// Lookup returns the last value of a variable, or "".
+func Lookup(environ []string, name string) string {
 	for _, entry := range slices.Backward(environ) {
 		if value, ok := strings.CutPrefix(entry, name+"="); ok {
 			return value
