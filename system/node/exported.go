@@ -9,8 +9,8 @@ import (
 )
 
 // packagedStore is the root store of the packages, whose state directory is private. It is always
-// exported, because an upgrade keeps the configuration file, and a variable in the systemd unit would
-// override that file's list.
+// exported, because an upgrade keeps the configuration file, and a variable in the systemd unit
+// would override that file's list.
 const packagedStore = "/var/lib/forebay/under"
 
 // obeysAncestors reports whether the directories above the store at uri limit who may enter it.

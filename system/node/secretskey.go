@@ -11,9 +11,9 @@ import (
 	"github.com/forebay/forebay/system/security/pki"
 )
 
-// SetDefaultSecretsKey gives a master on loopback that has no secrets key its user's, and makes that
-// if necessary. The key is outside the master's own directories, because all masters of the cluster
-// need the same one, and so does a master that is restored into new directories.
+// SetDefaultSecretsKey gives a master on loopback that has no secrets key its user's, and makes
+// that if necessary. The key is outside the master's own directories, because all masters of the
+// cluster need the same one, and so does a master that is restored into new directories.
 //
 // With security.insecure the masters can be on several machines, and would make different keys.
 func SetDefaultSecretsKey(s *config.Security, environ []string, log *slog.Logger) (err error) {

@@ -22,8 +22,8 @@ func (c *Client) KnownUsage(ctx context.Context, path dfs.Path) (*pb.Usage, erro
 	return c.KnownUsageUpTo(ctx, path, math.MaxInt64)
 }
 
-// KnownUsageUpTo is like KnownUsage, but sends no more requests once it has counted the given number
-// of files and directories. If that leaves out a part of the tree, the result's Next is not empty.
+// KnownUsageUpTo is like KnownUsage, but sends no more requests once it has counted the given
+// number of files and directories. If that leaves out a part of the tree, Next is not empty.
 func (c *Client) KnownUsageUpTo(ctx context.Context, path dfs.Path, entries int64) (*pb.Usage, error) {
 	total, err := c.usagePart(ctx, &pb.GetUsage{Path: string(path)})
 	for err == nil && total.Next != "" && total.Files+total.Directories < entries {

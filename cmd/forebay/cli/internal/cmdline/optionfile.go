@@ -76,7 +76,7 @@ func optionValue(key, text string) (string, error) {
 	return value, nil
 }
 
-// unquote decodes a quotedValue. It does not decode text that is not UTF-8, which the caller refuses.
+// unquote decodes a quotedValue. It leaves text that is not UTF-8 for the caller to refuse.
 func unquote(text string) (value string, ok bool) {
 	match := quotedValue.FindStringSubmatch(text)
 	if match == nil {
