@@ -217,6 +217,11 @@ func TestMountStoreForOtherUsers(t *testing.T) {
 	const mount = "forebay mount s3://data mnt --background"
 	m.ok("chmod 755 .; mkdir mnt; " + mount + "; echo x > mnt/mine; chmod 600 mnt/mine; umount mnt")
 
+	// A second cache would not know the mode.
+	m.ok("mkdir second; forebay mount s3://data second --background")
+	m.fails(mount+" --allow-other", "private files")
+	m.ok(mount + "; forebay umount mnt; forebay umount second")
+
 	m.ok(mount+" --allow-other; stat -c %A mnt/file", "-rw-r--r--")
 	m.as(otherUser).fails("cat mnt/mine", "Permission denied")
 	m.as(otherUser).ok("cat mnt/file", "shared")

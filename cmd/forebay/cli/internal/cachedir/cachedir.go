@@ -86,6 +86,8 @@ type Record struct {
 	Persisted bool `json:"persisted"`
 	// Unrestricted means that no file would be open to more users if the cache were emptied.
 	Unrestricted bool `json:"unrestricted,omitempty"`
+	// PrivateFiles means that the last search found files that only this cache keeps private.
+	PrivateFiles bool `json:"privateFiles,omitempty"`
 	// Stuck tells the user about pending files that this FUSE mount failed to upload at its start.
 	Stuck string `json:"stuck,omitempty"`
 
@@ -275,6 +277,10 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 			"which has the modes of its files: unmount that first, and mount it again afterwards", borrower)
 	}
 
+	if err := checkPrivateFiles(candidates, d, r); err != nil {
+		return nil, err
+	}
+
 	if d == nil {
 		path, err := os.MkdirTemp(r.Root, namePrefix(r))
 		if err != nil {
@@ -321,6 +327,23 @@ func tryClaim(r Request, now time.Time, mayWait bool) (*Dir, error) {
 	return d, nil
 }
 
+// checkPrivateFiles returns Conflict if a mount for other users would get chosen, which may be nil,
+// although only another cache knows which files are private.
+func checkPrivateFiles(candidates []*Dir, chosen *Dir, r Request) error {
+	if !r.Shared || r.Resuming || r.Snapshot != "" || (chosen != nil && chosen.Record.PrivateFiles) {
+		return nil
+	}
+
+	for _, d := range candidates {
+		if d.Record.PrivateFiles && d.HasState() {
+			return dfs.Errorf(dfs.Conflict, "mount", r.Store, "other users could read its private files, whose modes "+
+				"are in the cache of %s: unmount that, or mount once without --allow-other if it is not mounted",
+				d.Record.MountPoint)
+		}
+	}
+	return nil
+}
+
 // borrowerOf returns the mount point of a dataset snapshot that has the cache which r would
 // otherwise get in the place of chosen, or "".
 func borrowerOf(candidates []*Dir, chosen *Dir, r Request) string {
@@ -365,10 +388,12 @@ func choose(candidates []*Dir, r Request) (best *Dir, wait bool) {
 			return 0
 		case !d.Record.Persisted && !d.inUse:
 			return 1
-		case r.Snapshot == "" && d.Record.LivePoint == point, r.Snapshot != "" && d.Record.LastSnapshot == r.Snapshot:
+		case r.Shared && r.Snapshot == "" && d.Record.PrivateFiles && !d.inUse:
 			return 2
+		case r.Snapshot == "" && d.Record.LivePoint == point, r.Snapshot != "" && d.Record.LastSnapshot == r.Snapshot:
+			return 3
 		}
-		return 3
+		return 4
 	}
 
 	slices.SortStableFunc(candidates, func(a, b *Dir) int {

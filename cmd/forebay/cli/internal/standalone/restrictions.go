@@ -24,6 +24,9 @@ func (s *Store) recordRestrictions(ctx context.Context) error {
 
 	found, err := s.cluster.HasRestrictions(ctx)
 	s.Dir.Record.Unrestricted = err == nil && !found
+	if err == nil {
+		s.Dir.Record.PrivateFiles = found
+	}
 	return err
 }
 
