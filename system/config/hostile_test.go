@@ -128,6 +128,7 @@ func TestYAMLForms(t *testing.T) {
 	for text, want := range map[string]string{
 		"client: {timeout: 5s}\n---\nclient: {timeout: 6s}": "more than one",
 		"client:\n\ttimeout: 5s":                            "not YAML",
+		"client:\n  # caf\xe9\n  timeout: 5s":               "line 2 is in another encoding",
 		"- client":                                          "want sections",
 		"client: [timeout]":                                 "section",
 		"client:\n  timeout: ~":                             "client.timeout",

@@ -10,12 +10,19 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host/textfile"
 )
 
 // yaml applies the contents of a YAML file. It walks the nodes instead of decoding into Config, so
 // that errors can give line numbers and suggest keys, and so that a duration requires a unit. It
 // must not panic on any input.
 func (l *loader) yaml(path string, text []byte) error {
+	for i, line := range textfile.Lines(text) { // The decoder's error names no line.
+		if err := textfile.CheckLine(i+1, line); err != nil {
+			return dfs.Errorf(dfs.InvalidArgument, "configure", path, "%v", err)
+		}
+	}
+
 	var document, second yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {

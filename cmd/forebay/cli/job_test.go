@@ -100,6 +100,9 @@ func testSyncAndLists(t *testing.T) {
 		{line: "fs load --from-file - --json",
 			in:   "\ufeff" + dir + "/in/c\r\n/none\r\nrelative\r\n \r\n" + dir + "/out/a*",
 			code: exitNotFound, errs: "relative", has: `"done": 2`},
+		{line: "fs load --from-file - --json", in: dir + "/in/c\r\n\r\n/\xe9\r\n" + dir + "/out/c\r\n",
+			code: exitUsage, errs: "line 3 is in another encoding than UTF-8", has: `"done": 2`},
+		{line: "fs load --from-file -", in: "/\xe9", code: exitUsage, errs: "line 1 is in another encoding"},
 		{line: "fs load --from-file LOCAL/none --background", code: exitNotFound, errs: "LOCAL/none"},
 		{line: "fs load --background", code: exitUsage, errs: "at least 1"},
 	})

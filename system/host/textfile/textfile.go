@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -89,4 +90,13 @@ var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 // Lines splits text at each LF, CRLF or CR.
 func Lines(text []byte) []string {
 	return strings.Split(lineEnds.Replace(string(text)), "\n")
+}
+
+// CheckLine returns an error that names a line if it is not UTF-8. The readers do not check that,
+// because some formats allow any bytes in a comment.
+func CheckLine(number int, line string) error {
+	if utf8.ValidString(line) {
+		return nil
+	}
+	return fmt.Errorf("line %d is in another encoding than UTF-8: save the file as UTF-8", number)
 }

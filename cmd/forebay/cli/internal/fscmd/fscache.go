@@ -136,19 +136,22 @@ namespace up to date with the under store.
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) (err error) {
 		var listed []string
+		var failed console.Failures
 		if *list != "" {
-			listed, err = readList(con, *list, MaxListBytes)
+			listed, err = readList(con, *list, MaxListBytes, &failed)
 			if err != nil {
 				return dfs.Wrap(err, "read --from-file", *list)
 			}
 		}
 
 		if len(args)+len(listed) == 0 {
-			return dfs.Errorf(dfs.InvalidArgument, "read --from-file", *list, "no path was given")
+			return cmp.Or[error](failed.Result(),
+				dfs.Errorf(dfs.InvalidArgument, "read --from-file", *list, "no path was given"))
 		}
 
 		return dialer.RunOn(connection.AllPaths, func(ctx context.Context, c *client.Client, paths []string) error {
-			return onFilesAndTrees(ctx, con, c, v, paths[:len(args)], paths[len(args):], nil)
+			failed.Add(con, onFilesAndTrees(ctx, con, c, v, paths[:len(args)], paths[len(args):], nil))
+			return failed.Result()
 		})(cmd, slices.Concat(args, listed))
 	}
 	return cmd

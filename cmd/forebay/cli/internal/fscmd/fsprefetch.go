@@ -1,6 +1,7 @@
 package fscmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"path"
@@ -57,11 +58,14 @@ reads of any client, and forget it at its end or after 15 minutes without progre
 			}
 		}
 
-		names, err := readOrder(con, order, dir)
+		var failed console.Failures
+		names, err := readOrder(con, order, dir, &failed)
 		if err != nil {
-			return err
+			return cmp.Or(failed.Result(), err)
 		}
-		return announcePlan(ctx, con, c, names)
+
+		failed.Add(con, announcePlan(ctx, con, c, names))
+		return failed.Result()
 	})
 	return cmd
 }
@@ -70,8 +74,8 @@ reads of any client, and forget it at its end or after 15 minutes without progre
 const maxOrderBytes = 1 << 30
 
 // readOrder returns the absolute paths in an order file. It skips empty lines.
-func readOrder(con *console.Console, file string, dir dfs.Path) ([]string, error) {
-	names, err := readList(con, file, maxOrderBytes)
+func readOrder(con *console.Console, file string, dir dfs.Path, failed *console.Failures) ([]string, error) {
+	names, err := readList(con, file, maxOrderBytes, failed)
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,6 @@ package fscmd
 import (
 	"errors"
 	"io/fs"
-	"slices"
 	"strings"
 
 	"github.com/forebay/forebay/cmd/forebay/cli/internal/console"
@@ -13,8 +12,8 @@ import (
 )
 
 // readList returns the lines of a local file, or of standard input for "-", that are not blank.
-// Spaces are part of the names.
-func readList(con *console.Console, name string, maxBytes int64) ([]string, error) {
+// Spaces are part of the names. A line that is not UTF-8 is left out, and added to failed.
+func readList(con *console.Console, name string, maxBytes int64, failed *console.Failures) ([]string, error) {
 	const op = "read the list"
 	var text []byte
 	var err error
@@ -32,6 +31,13 @@ func readList(con *console.Console, name string, maxBytes int64) ([]string, erro
 		return nil, localfile.Error(op, name, err)
 	}
 
-	isBlank := func(line string) bool { return strings.TrimSpace(line) == "" }
-	return slices.DeleteFunc(textfile.Lines(text), isBlank), nil
+	var lines []string
+	for i, line := range textfile.Lines(text) {
+		if err := textfile.CheckLine(i+1, line); err != nil {
+			failed.Add(con, dfs.Errorf(dfs.InvalidArgument, op, name, "%v", err))
+		} else if strings.TrimSpace(line) != "" {
+			lines = append(lines, line)
+		}
+	}
+	return lines, nil
 }
