@@ -82,6 +82,19 @@ def test_garbage_collected(fs, path, kind, cycle):
         ("", "f = fs.open(path, 'w'); f.write('new')"),
         ("", "f = fs.open(path, 'wb'); f.write(b'new'); sys.exit()"),
         ("", "f = io.TextIOWrapper(io.BufferedWriter(fs.open(path, 'wb'))); f.write('new')"),
+        *(
+            (
+                "",
+                "class Log:\n"
+                f"    def __init__(self): self.f = fs.open(path, {mode!r}); self.f.write({head!r})\n"
+                f"    def __del__(self): self.f.write({trailer!r}); self.f.close()\n"
+                "log = Log()",
+            )
+            for mode, head, trailer in [("w", "ne", "w"), ("wb", b"ne", b"w")]
+        ),
+        ("", "with fsspec.open('simplecache::forebay://' + path, 'w') as f: f.write('new')"),
+        ("", "fsspec.open('simplecache::forebay://' + path, 'w').open().write('new')"),
+        ("", "f = fsspec.open('simplecache::forebay://' + path, 'w').open(); f.write('new'); f.close()"),
         ("gzip", "f = gzip.open(fs.open(path, 'wb'), 'wt'); f.write('new')"),
         ("gzip", "with gzip.open(fs.open(path, 'wb'), 'wt') as f: f.write('new')"),
         ("xz", "f = fsspec.open('forebay://' + path, 'wt', compression='xz').open(); f.write('new')"),
@@ -117,6 +130,13 @@ def test_uncaught_exception_discards(fs, path):
         "f = fs.open(path + '2', 'x'); f.write('new'); fs.touch(path + '2')",
         "f = fs.open(path + '2', 'x'); f.write('new'); fs.touch(path + '2'); del f",
         "f = fs.open(path + '2', 'xb'); fs.touch(path + '2')",
+        "f = fsspec.open('simplecache::forebay://' + path, 'w').open(); f.write('new')",
+        "f = fsspec.open('simplecache::forebay://' + path, 'wb').open(); f.write(b'new')",
+        "fsspec.filesystem('simplecache', fs=fs).open(path, 'wb').write(b'new')",
+        "class Logs:\n"
+        "    def __init__(self): self.files = [fs.open(path, 'w')]\n"
+        "    def __del__(self): self.files[0].write('trailer')\n"
+        "logs = Logs()",
         "import asyncio\n"
         "async def forget(): await fsspec.filesystem('forebay', asynchronous=True).open_async(path, 'wb')\n"
         "asyncio.run(forget())",

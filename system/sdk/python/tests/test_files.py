@@ -10,9 +10,11 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import fsspec
 import pytest
 
 from forebay import ForebayError, ForebayFileSystem
+from forebay._umask import umask
 
 MIB = 1 << 20
 
@@ -63,6 +65,36 @@ def test_nothing_is_more_open_than_wished(fs, home, tmp_path):
         os.umask(old)
     for name, mode in {"put": 0o600, "copy": 0o600, "parent": 0o700, "parent/file": 0o600, "dir": 0o700}.items():
         assert fs.info(f"{home}/{name}")["mode"] & 0o777 == mode, name
+
+
+@pytest.mark.parametrize("how", ["tree", "into", "depth", "pattern", "lists"])
+@pytest.mark.parametrize("method", ["copy", "get", "put"])
+def test_copied_directories_are_never_more_open(fs, home, tmp_path, monkeypatch, method, how):
+    modes = {"": 0o750, "/open": 0o755, "/private": 0o700, "/private/sub": 0o710, "/empty": 0o700}
+    files = ["/f", "/open/f", "/private/sub/f"]
+    source = f"{tmp_path if method == 'put' else home}/source"
+    target = f"{tmp_path if method == 'get' else home}/new/source"
+    origin = fsspec.filesystem("file") if method == "put" else fs
+    destination = fsspec.filesystem("file") if method == "get" else fs
+    for name, mode in modes.items():
+        origin.mkdir(source + name)
+        origin.chmod(source + name, mode)
+    origin.pipe({source + name: b"x" for name in files})
+
+    monkeypatch.setattr(os, "chmod", None)  # A directory must have its mode from the start.
+    monkeypatch.setattr(fs, "_chmod", None)
+    arguments, expected = {
+        "tree": ((source, target), modes),
+        "into": ((source, target.removesuffix("source")), modes),
+        "depth": ((source, target), ["", "/open", "/private", "/private/sub"]),
+        "pattern": ((f"{source}/**/f", target), ["/open", "/private", "/private/sub"]),
+        "lists": ([[root + name for name in [*files, *modes]] for root in (source, target)], modes),
+    }[how]
+    getattr(fs, method)(*arguments, recursive=True, maxdepth=5 if how == "depth" else None)
+
+    assert [destination.cat_file(target + name) for name in files] == [b"x"] * len(files)
+    for name in expected:
+        assert destination.info(target + name)["mode"] & 0o777 == modes[name] & ~umask(), name
 
 
 def test_errors(fs, home, control):

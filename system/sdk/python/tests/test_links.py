@@ -75,7 +75,7 @@ def test_moves_keep_the_only_copy(fs, home, control):
     fs.pipe({f"{home}/src/sub/f": b"1", f"{home}/other/src/g": b""})
     fs.symlink(f"{home}/src/sub", f"{home}/other/src/sub")
     fs.symlink("src/sub/f", f"{home}/link")
-    with pytest.raises(FileExistsError):
+    with pytest.raises(NotADirectoryError):
         fs.mv(f"{home}/src", f"{home}/other", recursive=True)
     with pytest.raises(OSError, match="would replace"):
         fs.mv(f"{home}/link", f"{home}/src/sub/f")

@@ -1,5 +1,6 @@
 """Careless calls, outages, and other programs that use the under store."""
 
+import mmap
 import os
 from pathlib import Path
 
@@ -32,6 +33,39 @@ def test_move_between_under_stores(fs, home, control):
     fs.pipe({f"{home}/d/f[1]": b"1", f"{home}/d/e/f": b"2", f"{home}/g": b"3"})
     fs.mv([f"{home}/d", f"{home}/g"], f"{home}/other")
     assert tree(fs, home) == {"/other/d/f[1]": b"1", "/other/d/e/f": b"2", "/other/g": b"3"}
+
+
+def test_move_keeps_a_directory_private(fs, home, control):
+    control(f"mount?path={home}/other")
+    fs.pipe(f"{home}/d/f", b"1")
+    fs.chmod(f"{home}/d", 0o700)
+    fs.mv(f"{home}/d", f"{home}/other/d", recursive=True)
+    assert fs.info(f"{home}/other/d")["mode"] & 0o777 == 0o700
+
+
+def test_move_spares_a_file_that_is_being_written(fs, home, control):
+    control(f"mount?path={home}/other")
+    with open(f"{os.environ['TEST_UNDER']}{home}/f", "wb", buffering=0) as file:
+        file.write(b"old")
+        assert fs.cat(f"{home}/f") == b"old"
+        with pytest.raises(OSError) as raised:
+            fs.mv(f"{home}/f", f"{home}/other/f")
+        assert raised.value.kind == "INCOMPLETE"
+        file.write(b" and new")
+    fs.mv(f"{home}/f", f"{home}/other/f")
+    assert tree(fs, home) == {"/other/f": b"old and new"}
+
+
+def test_move_reads_the_store(fs, home, control):
+    control(f"mount?path={home}/other")
+    stored = Path(f"{os.environ['TEST_UNDER']}{home}/f")
+    stored.write_bytes(b"v0")
+    with stored.open("r+b") as file, mmap.mmap(file.fileno(), 0) as memory:
+        memory[:] = b"v1"
+        assert fs.cat(f"{home}/f") == b"v1"
+        memory[:] = b"v2"  # A write to a dirty page changes none of the file's times.
+    fs.mv(f"{home}/f", f"{home}/other/f")
+    assert tree(fs, home) == {"/other/f": b"v2"}
 
 
 def test_names_that_look_like_patterns(fs, home):

@@ -21,10 +21,11 @@ from fsspec.asyn import AbstractAsyncStreamedFile, AsyncFileSystem, get_loop, sy
 from fsspec.callbacks import DEFAULT_CALLBACK
 from fsspec.compression import compr
 from fsspec.core import get_compression, get_fs_token_paths
+from fsspec.implementations.local import make_path_posix
 from fsspec.spec import AbstractBufferedFile, make_instance
-from fsspec.utils import stringify_path
+from fsspec.utils import check_contained, stringify_path
 
-from forebay import _names, _unclosed
+from forebay import _cachefiles, _copies, _jobs, _names, _unclosed
 from forebay._closing import (
     CompressedFile,
     TextFile,
@@ -425,8 +426,8 @@ class ForebayFileSystem(AsyncFileSystem):
     async def _mv(self, path1: Any, path2: Any, recursive: bool = False, maxdepth: int | None = None, **kwargs: Any) -> None:
         """Moves a file or directory, a list of them, or the matches of a pattern.
 
-        Each move is an atomic rename, except between two under stores. A pattern matches directories
-        only with recursive.
+        Each move is an atomic rename, except between two under stores, where it is the job of
+        ``forebay fs mv``. A pattern matches directories only with recursive.
         """
         if maxdepth is not None:
             raise NotImplementedError("mv moves whole directories, so it takes no maxdepth")
@@ -444,7 +445,7 @@ class ForebayFileSystem(AsyncFileSystem):
             except ForebayError as e:
                 if e.kind != "CROSS_MOUNT" or f"{target}/".startswith(f"{source.rstrip('/')}/"):
                     raise
-                await self._move_by_copy(source, target)
+                await _jobs.run(self._client.masters, pb.JobSpec(kind="move", paths=[source], target=target))
 
     async def _check_replace(self, source: str, target: str) -> None:
         """Refuses to replace a file with a link to it."""
@@ -477,25 +478,6 @@ class ForebayFileSystem(AsyncFileSystem):
             itself = {target, *await self._real_names([target])} if several else {target}
             targets = [posixpath.join(target, posixpath.basename(one)) if into and one not in itself else target for one in sources]
         return [(source, target) for source, target in zip(sources, targets, strict=True) if source != target]
-
-    async def _move_by_copy(self, source: str, target: str) -> None:
-        """Copies a tree, and then removes only what it has copied. A link to a file is copied as that file."""
-        names = await self._real_tree(source)
-        parent = (await self._client.reader.stat(posixpath.dirname(target), to_change=True)).status
-        root = posixpath.join(parent.path, posixpath.basename(target))
-        copies = {name: root + name.removeprefix(names[0]) for name in names}
-        for copy in copies.values():
-            if copy in copies or await self._islink(copy):  # A link may lead back into the source.
-                raise make_error("ALREADY_EXISTS", "it is a symbolic link, or is itself being moved: choose another target", copy)
-
-        for name, copy in copies.items():
-            status = await self._entry(name)
-            if status and status.type == pb.FILE_TYPE_SYMLINK and not await self._isfile(name):
-                await self._symlink(status.target.decode(), copy)
-            else:
-                await self._cp_file(name, copy)
-        for name in reversed(names):
-            await self._client.masters.mutate(remove=pb.Remove(path=name), no_follow=True)
 
     async def _chmod(self, path: str, mode: int) -> None:
         await self._client.masters.mutate(set_attribute=pb.SetAttribute(path=self._path(path), mode=mode))
@@ -548,24 +530,71 @@ class ForebayFileSystem(AsyncFileSystem):
             return source, ""
         return posixpath.join(root.path, ""), "" if name.endswith("/") else posixpath.basename(path)
 
-    async def _get(self, rpath: Any, lpath: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> Any:
+    @property
+    def _side(self) -> _copies.Side:
+        return _copies.Side(self._strip_protocol, self._expand_path, self._isdir)
+
+    async def _source_modes(self, directories: set[tuple[str, str]]) -> list[tuple[str, int]]:
+        """Returns the target of each directory, with the mode of its source."""
+        pairs, modes = list(directories), []
+        results = await self._client.reader.stat_many([self._path(source) for source, _ in pairs])
+        for (_, target), result in zip(pairs, results, strict=True):
+            if isinstance(result, ForebayError):
+                _raise_unless_missing(result)
+            else:
+                modes.append((target, result.status.mode))
+        return modes
+
+    async def _copy_directories(self, modes: list[tuple[str, int]]) -> None:
+        """Creates the missing directories that the default mode would make more open than their sources."""
+        for target, mode in _copies.private_directories(modes, 0o755):
+            path = await self._new_path(target)
+            await self._makedirs(posixpath.dirname(path), exist_ok=True)
+            request = pb.MakeDirectory(path=path, mode=mode, recursive=True, umask=umask())
+            await self._client.masters.mutate(make_directory=request)
+
+    async def _get(
+        self, rpath: Any, lpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK,
+        maxdepth: int | None = None, **kwargs: Any,
+    ) -> Any:  # fmt: skip
         rpath, name = await self._fix_source(rpath, recursive)
         if name and not isinstance(lpath, list) and (str(lpath).endswith("/") or os.path.isdir(os.path.expanduser(lpath))):
             lpath = os.path.join(lpath, name)
-        return await super()._get(rpath, lpath, recursive, *args, **kwargs)
 
-    async def _copy(self, path1: Any, path2: Any, recursive: bool = False, *args: Any, **kwargs: Any) -> None:
+        copies = await _copies.plan(self._side, rpath, _copies.LOCAL, lpath, recursive, maxdepth)
+        if not isinstance(lpath, list):
+            check_contained(make_path_posix(lpath), copies.targets)
+        for target, mode in _copies.private_directories(await self._source_modes(copies.directories), 0o777):
+            os.makedirs(target, mode, exist_ok=True)
+        return await super()._get(copies.sources, copies.targets, recursive, callback, **kwargs)
+
+    async def _put(
+        self, lpath: Any, rpath: Any, recursive: bool = False, callback: Any = DEFAULT_CALLBACK,
+        batch_size: int | None = None, maxdepth: int | None = None, **kwargs: Any,
+    ) -> Any:  # fmt: skip
+        copies = await _copies.plan(_copies.LOCAL, lpath, self._side, rpath, recursive, maxdepth)
+        pairs = [*copies.directories, *zip(copies.sources, copies.targets, strict=False)]
+        await self._copy_directories([(target, os.stat(source).st_mode) for source, target in pairs if os.path.isdir(source)])
+        return await super()._put(copies.sources, copies.targets, recursive, callback, batch_size, **kwargs)
+
+    async def _copy(
+        self, path1: Any, path2: Any, recursive: bool = False, on_error: str | None = None,
+        maxdepth: int | None = None, batch_size: int | None = None, **kwargs: Any,
+    ) -> None:  # fmt: skip
         path1, name = await self._fix_source(path1, recursive)
         if name and isinstance(path2, str) and (path2.endswith("/") or await self._isdir(path2)):
             path2 = posixpath.join(path2, name)
-        await super()._copy(path1, path2, recursive, *args, **kwargs)
+
+        copies = await _copies.plan(self._side, path1, self._side, path2, recursive, maxdepth)
+        await self._copy_directories(await self._source_modes(copies.directories))
+        await super()._copy(copies.sources, copies.targets, recursive, on_error, batch_size=batch_size, **kwargs)
 
     async def _get_file(self, rpath: str, lpath: Any, callback: Any = DEFAULT_CALLBACK, **kwargs: Any) -> None:
         reader = self._client.reader
         try:
             file = await reader.open(self._path(rpath))
         except IsADirectoryError:
-            return os.makedirs(lpath, exist_ok=True)
+            return os.makedirs(lpath, 0o777 & ((await self._info(rpath))["mode"] | 0o700), exist_ok=True)
         callback.set_size(file.ref.length)
 
         def opener(path: str, flags: int) -> int:  # A copy is no more open than its source.
@@ -618,6 +647,7 @@ class ForebayFileSystem(AsyncFileSystem):
 
     async def _put_file(self, lpath: str, rpath: str, mode: str = "overwrite", callback: Any = DEFAULT_CALLBACK, **kwargs: Any) -> None:
         if os.path.isdir(lpath):
+            await self._copy_directories([(rpath, os.stat(lpath).st_mode)])
             return await self._makedirs(rpath, exist_ok=True)
         with open(lpath, "rb") as source:
             stat = os.fstat(source.fileno())
@@ -632,6 +662,7 @@ class ForebayFileSystem(AsyncFileSystem):
         try:
             file = await reader.open(self._path(path1))
         except IsADirectoryError:
+            await self._copy_directories(await self._source_modes({(path1, path2)}))
             return await self._makedirs(path2, exist_ok=True)
         async with self._writing(path2, "overwrite", file.status.mode) as writer:
             for offset in range(0, file.ref.length, _COPY_BYTES):
@@ -685,6 +716,9 @@ class ForebayFileSystem(AsyncFileSystem):
     def cancel_prefetch(self, plan: Plan) -> None:
         """The blocking form of _cancel_prefetch."""
         sync(self.loop, self._cancel_prefetch, plan)
+
+
+_cachefiles.watch(ForebayFileSystem)
 
 
 def _warn_failed(path: str) -> None:

@@ -158,6 +158,21 @@ class Masters:
             raise result
         return result
 
+    async def call(self, method: str, request: Message, response: type) -> Message:
+        """Calls a method of another service of the leader. It must be safe to repeat."""
+        request.identity.CopyFrom(self._identity)
+        retry = Retry(self.timeout, self._budget)
+        while True:
+            address = self._leader
+            try:
+                return await self.transport.unary(address, method, request, response, self.timeout)
+            except ForebayError as e:
+                if e.kind not in TRANSIENT:
+                    raise
+                if e.kind in ("NOT_LEADER", "UNAVAILABLE") and address == self._leader:
+                    self._failed(e.leader)
+                await retry.wait(e)
+
     async def session(self) -> Session:
         """Returns the current session, and opens one if necessary."""
         async with self._opening:

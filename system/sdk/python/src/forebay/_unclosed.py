@@ -7,6 +7,8 @@ receive an error then, so a failure is printed, and changes the exit status.
 import asyncio
 import atexit
 import concurrent.futures
+import ctypes
+import functools
 import gc
 import io
 import multiprocessing.util
@@ -150,17 +152,30 @@ def _at_exit() -> None:
             file._prepare_for_exit()
 
     unclosed = [file for file in files if not file.closed]
-    for wrapper in _wrappers(unclosed):
+    wrappers = _wrappers(unclosed)
+    for wrapper in wrappers:
         try:
-            wrapper.close()
+            if hasattr(type(wrapper), "close"):
+                wrapper.close()
+            else:  # Unlike a call of __del__, this keeps the interpreter from running it again.
+                ctypes.pythonapi.PyObject_CallFinalizer(ctypes.py_object(wrapper))
         except Exception as e:  # noqa: BLE001  # There is no caller to raise it to.
             _discard_wrapped(wrapper, unclosed, e)
+
+    for wrapper in wrappers:
+        if isinstance(wrapper, io.IOBase):  # Its own error would be ignored in a finalizer.
+            vars(wrapper)["write"] = functools.partial(_report_late_write, unclosed)
 
     for file in files:
         file._end_unclosed()
     concurrent.futures.wait(_process.publishing.copy())
     if _process.failed:
         _fail_exit()
+
+
+def _report_late_write(files: list[Any], data: object) -> None:
+    report_loss(" or ".join(file.path for file in files), "it got more data after the program's exit had ended it")
+    raise ValueError("I/O operation on closed file")
 
 
 def _discard_wrapped(wrapper: object, files: list[Any], error: Exception) -> None:
@@ -196,8 +211,8 @@ def _owners(files: list[Any]) -> list[Any]:
 
 def _self_closing(objects: Iterable[Any]) -> list[Any]:
     suspended = (types.GeneratorType, types.CoroutineType)
-    closing = [one for one in objects if hasattr(type(one), "__del__") and hasattr(type(one), "close")]
-    return [one for one in closing if not isinstance(one, suspended)]
+    finalized = [one for one in objects if hasattr(type(one), "__del__") and not isinstance(one, suspended)]
+    return [one for one in finalized if hasattr(type(one), "close") or isinstance(type(one).__del__, types.FunctionType)]
 
 
 class _FailingStream:
