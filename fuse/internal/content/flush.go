@@ -212,12 +212,14 @@ func withXattrs(old, added map[string][]byte) map[string][]byte {
 
 // pending returns the state of a dirty file. changing is held.
 func (f *File) pending() flush.Pending {
+	provisional := f.isProvisional()
+
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	d := f.open.draft
 	return flush.Pending{
 		Version: f.status.File(), Base: f.open.base, Copy: d.copy, Changes: &d.changes, ModTime: d.modTime,
-		Provisional: f.open.created == f.status.File() && isUnwritten(f.status),
+		Provisional: provisional,
 	}
 }
 

@@ -123,7 +123,9 @@ func (h *Handle) Lock(ctx context.Context, l dfs.Lock, wait bool) error {
 	r.Refresh = func() { f.locks.arrivals.Add(1) }
 	r.Expired = f.handleExpiredLocks
 	r.Removed = f.isRemoved
-	f.locks.used.Store(true)
+	if !f.locks.used.Swap(true) {
+		f.keepName()
+	}
 	if _, err := locks.Lock(ctx, r); err != nil {
 		return err
 	}

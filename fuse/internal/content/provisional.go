@@ -62,11 +62,23 @@ func (e *Env) inOutage() bool {
 	return err != nil
 }
 
-// isProvisional reports whether this mount has created the open file, and has not flushed it.
-// changing is held.
+// isProvisional reports whether this mount has created the open file, and has neither flushed nor
+// locked it. changing is held.
 func (f *File) isProvisional() bool {
 	s := f.BaseStatus()
-	return f.open != nil && f.open.created == s.File() && isUnwritten(s)
+	return f.open != nil && f.open.created == s.File() && isUnwritten(s) && !f.locks.used.Load()
+}
+
+// keepName ends the provisional write of a file that is being locked. The lock can outlast the
+// session, and other clients may be waiting for it, so the file must stay.
+func (f *File) keepName() {
+	f.lock()
+	defer f.unlock()
+
+	o := f.open
+	if o != nil && o.created == f.BaseStatus().File() && o.draft != nil && o.draft.copy.Dropped() == 0 {
+		o.draft.flusher.Cancel()
+	}
 }
 
 // hasLostSession reports whether the write of a provisional file has ended with its session.
@@ -125,7 +137,7 @@ func (f *File) lacksWrite() bool {
 // extended attributes. changing is held.
 func (f *File) createAgain(ctx context.Context) bool {
 	o := f.open
-	if !f.isProvisional() || !f.hasLostSession() || o.name.creator == nil || f.locks.used.Load() {
+	if !f.isProvisional() || !f.hasLostSession() || o.name.creator == nil {
 		return false
 	}
 
