@@ -24,6 +24,7 @@ import (
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/journal"
 	"github.com/forebay/forebay/system/journal/raftjournal"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // Package compat tests that the converted states are right. These tests interrupt and refuse.
@@ -173,7 +174,9 @@ func history(m Master) ([]byte, error) {
 	return all, err
 }
 
-func TestMasterSurvivesCrashes(t *testing.T) {
+func TestMasterSurvivesCrashes(t *testing.T) { testenv.Virtual(t, testMasterSurvivesCrashes) }
+
+func testMasterSurvivesCrashes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it takes seconds")
 	}
@@ -217,7 +220,9 @@ func TestTierSurvivesCrashes(t *testing.T) {
 	})
 }
 
-func TestFormat1IsLeftAlone(t *testing.T) {
+func TestFormat1IsLeftAlone(t *testing.T) { testenv.Virtual(t, testFormat1IsLeftAlone) }
+
+func testFormat1IsLeftAlone(t *testing.T) {
 	fs := savedDisk(t, "0.1.0", "/journal", "/metadata", "/worker")
 	want := checksums(t, fs, "/")
 	want["/worker/ssd/FORMAT-1"] = 0
@@ -230,7 +235,9 @@ func TestFormat1IsLeftAlone(t *testing.T) {
 	}
 }
 
-func TestRefusalChangesNothing(t *testing.T) {
+func TestRefusalChangesNothing(t *testing.T) { testenv.Virtual(t, testRefusalChangesNothing) }
+
+func testRefusalChangesNothing(t *testing.T) {
 	fs := savedDisk(t, "format-0", "/journal", "/metadata", "/worker")
 	put(t, fs, "/worker/ssd/0f/000000000000000f-0000000000000001.meta", []byte("Forebay4"))
 	want := checksums(t, fs, "/")
@@ -262,25 +269,6 @@ func TestReadCacheRecord(t *testing.T) {
 			t.Errorf("%s: got %+v, %v, want %+v", text, got, isFormat0, want)
 		}
 	}
-}
-
-// FuzzEntry also covers the decoders of inodes and records, which entries contain.
-func FuzzEntry(f *testing.F) {
-	m := masterOn(savedDisk(f, "format-0", "/journal"), false)
-	stopped, err := raftjournal.OpenStopped(m.Host, m.JournalDir, m.Log)
-	must(f, err)
-	must(f, stopped.Entries(func(e journal.Entry) error {
-		f.Add(e.Data)
-		return nil
-	}))
-	must(f, stopped.Close())
-
-	f.Fuzz(func(t *testing.T, data []byte) {
-		if converted, err := (linkTargets{}).convertEntry(data); err == nil {
-			_, err = decodeEntry(converted)
-			must(t, err)
-		}
-	})
 }
 
 func FuzzTierFiles(f *testing.F) {

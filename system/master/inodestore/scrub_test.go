@@ -8,10 +8,13 @@ import (
 	"testing"
 
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // TestScrub checks that a checkpoint has no replaced record, although that was flushed.
-func TestScrub(t *testing.T) {
+func TestScrub(t *testing.T) { testenv.Virtual(t, testScrub) }
+
+func testScrub(t *testing.T) {
 	const old, current = "T4mZ8qLc2XvR9hWb6NsK", "j7Yd3Gp5Fu1E" // Neither can be compressed.
 	dir := t.TempDir()
 	s, err := OpenPebble(host.NewReal(), filepath.Join(dir, "store"), Options{})
