@@ -15,6 +15,8 @@ type Entry struct {
 	Dir       bool
 	Mode      uint32 // 0 if it is unknown
 	WriteType dfs.WriteType
+	// Replaced is what a queued file was moved over. A bucket keeps that until the upload.
+	Replaced Content
 }
 
 // IsStored reports whether the under store must have the entry.
@@ -52,7 +54,11 @@ func (es Entries) Change(dir dfs.Path, change func(Entry) (_ Entry, keep bool)) 
 func (es Entries) Copy(from, to dfs.Path) Entries {
 	result := maps.Clone(es)
 	for _, p := range es.Below(from) {
-		result[renamedPath(p, from, to)] = es[p]
+		e, target := es[p], renamedPath(p, from, to)
+		if e.WriteType == dfs.WriteAsyncThrough {
+			e.Replaced = es[target].Content
+		}
+		result[target] = e
 	}
 	return result
 }
@@ -125,6 +131,10 @@ func (o Outcomes) check(where string, found map[dfs.Path]Found, required func(En
 			e, expected := es[p]
 			if !exists || (f.Dir && !e.Dir) { // Directories with entries are not modeled.
 				return !expected || !required(e)
+			}
+
+			if !required(e) && e.Replaced != (Content{}) && f.matches(Entry{Content: e.Replaced}) {
+				return true
 			}
 
 			modeKnown := len(o.Possible) == 1 && f.Mode != 0 && e.Mode != 0

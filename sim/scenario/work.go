@@ -87,8 +87,13 @@ func (r *run) runOperation(ctx context.Context, u *user.User, name string) {
 const recoveryTime = 40 * time.Second
 
 // mustHaveRecovered reports whether an operation has no more reason to wait. Jobs retry for
-// minutes, and a write may wait for space for as long as it has time.
+// minutes, and a write may wait for space for as long as it has time. So may the rename of a tree
+// for its uploads, if only a few of them start with each heartbeat.
 func (r *run) mustHaveRecovered(operation string) bool {
+	if _, fewUploads := r.Spec.Limits["persister.MaxInFlight"]; fewUploads && operation == "fuse-tree" {
+		return false
+	}
+
 	healed := min(r.Faults.Until, r.Spec.Duration)
 	return r.Spec.Settle > 0 && r.World.Sched.Elapsed() >= healed+recoveryTime && !spec.RunsJobs(operation) &&
 		r.Spec.WorkerCache == 0 && r.Spec.Store.Unlimited()
