@@ -172,7 +172,8 @@ func (s *store) cleanStagingDir(dir string) {
 	kept := 0
 	for _, e := range entries {
 		info, err := e.Info()
-		unused := err == nil && info.Size() == 0 && (strings.HasSuffix(e.Name(), ".staged") || statedir.IsMarker(e.Name()))
+		empty := err == nil && info.Size() == 0
+		unused := empty && (strings.HasSuffix(e.Name(), ".staged") || statedir.IsMarker(e.Name()))
 		if unused || strings.HasPrefix(e.Name(), "session-") || strings.HasPrefix(e.Name(), "claim-") {
 			_ = os.Remove(filepath.Join(dir, e.Name()))
 		} else if e.Name() != volumeFile {

@@ -70,7 +70,7 @@ worker still caches any part of it.`,
 	})
 
 	f := checkCmd.Flags()
-	f.BoolVar(&check.Repair, "repair", false, "repair the differences that can be repaired, by taking the under store's side")
+	f.BoolVar(&check.Repair, "repair", false, "repair what can be repaired, by taking the under store's side")
 	f.BoolVar(&check.Data, "data", false, "also compare all cached data with the under store")
 	f.BoolVar(&check.SkipUnmappable, "skip-unmappable", false, cmdline.SkipUnmappableUsage)
 
