@@ -6,6 +6,7 @@ import io.forebay.proto.Operation;
 import io.forebay.proto.Result;
 import io.forebay.proto.Usage;
 import java.io.IOException;
+import java.nio.file.AccessDeniedException;
 
 /** The totals of a file or a tree. Symbolic links in the tree are not followed. It is immutable. */
 public final class TreeUsage {
@@ -30,7 +31,8 @@ public final class TreeUsage {
     }
 
     usage = known(client, path);
-    if (failure != null && usage.getUnloaded() > 0) {
+    // The totals omit a directory that the user may not list, so it does not count as unloaded.
+    if (failure != null && (usage.getUnloaded() > 0 || failure instanceof AccessDeniedException)) {
       throw failure;
     }
     return new TreeUsage(usage);
