@@ -9,6 +9,7 @@ import (
 
 	"github.com/forebay/forebay/sim/cluster"
 	"github.com/forebay/forebay/sim/oracle"
+	"github.com/forebay/forebay/sim/scenario/internal/state"
 	"github.com/forebay/forebay/sim/scenario/internal/user"
 	"github.com/forebay/forebay/sim/scenario/spec"
 	"github.com/forebay/forebay/system/client"
@@ -65,6 +66,10 @@ func useToken(ctx context.Context, u *user.User) error {
 	}
 	if err != nil {
 		return err
+	}
+
+	if state.ActiveAt(u.Run.Faults.JumpUntil, u.Began) { // A master caches tokens by its clock.
+		return nil
 	}
 
 	_, err = guest.Stat(ctx, "/", client.WithoutSync())

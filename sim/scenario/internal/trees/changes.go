@@ -127,7 +127,8 @@ func (s *script) copyFile(ctx context.Context) error {
 func (s *script) remove(ctx context.Context) error {
 	dir := s.subtree()
 	err := s.apply(s.model().Without(dir), func() error {
-		return s.Client.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true, Force: s.Rand.IntN(2) == 0})
+		force := s.Rand.IntN(2) == 0 || s.unlisted
+		return s.Client.Remove(ctx, string(dir), client.RemoveOptions{Recursive: true, Force: force})
 	})
 	s.CheckExactlyOnce("remove", dir, err)
 	if err != nil {
@@ -350,6 +351,7 @@ func (s *script) syncMount(ctx context.Context, m *mount, before oracle.Entries)
 	case n == 0:
 		_, err = s.Client.LoadMetadata(ctx, string(m.Path), true)
 	case n == 1 && m.SyncInterval == time.Second:
+		s.unlisted = true
 		err = s.Node.Sleep(ctx, 2*m.SyncInterval)
 	default:
 		err = s.Client.WalkDir(ctx, string(m.Path), func(_ string, _ *dfs.FileStatus, err error) error {
