@@ -235,8 +235,8 @@ func (f *fixture) borrowFromScope(h, other host.Host) {
 // for files. That includes those that are added later.
 func (f *fixture) tryEverythingOutside(h host.Host) {
 	master := f.dial(h, f.masters[0])
-	pathless := strings.Fields("open_session keep_alive close_session list_workers note_access list_quotas renew_tokens " +
-		"route_read route_write abandon_file locate_files")
+	pathless := strings.Fields("open_session keep_alive close_session list_workers note_access list_quotas " +
+		"renew_tokens route_read route_write abandon_file locate_files")
 
 	f.mustRun("fs", "chmod", "777", "/out")
 	f.mustRun("snapshot", "create", "/out", "v1", "--mode", "444")
