@@ -224,7 +224,7 @@ func (c *conversion) checkChanges() error {
 	}
 
 	return dfs.Errorf(dfs.UnsupportedFeature, "convert", c.JournalDir,
-		"this state of format 0 has what no longer exists, and was left unchanged:\n%v"+
+		"this state of format 0 uses unsupported features, and was left unchanged:\n%v"+
 			"remove these with the build that wrote it, or %s", c.changes, remedy)
 }
 

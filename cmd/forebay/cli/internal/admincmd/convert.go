@@ -17,8 +17,8 @@ func convertCommand(con *console.Console, h host.Host) *cobra.Command {
 	return &cobra.Command{
 		Use: "convert JOURNAL-DIR METADATA-DIR", Short: "Accept the changes that a stopped master's old state needs",
 		Args: cobra.ExactArgs(2),
-		Long: `A master converts the state of an earlier format when it starts. If that state has what no longer
-exists, such as hard links or TTLs, the master names those entries and changes nothing.
+		Long: `A master converts the state of an earlier format when it starts. If that state uses unsupported
+features, such as hard links or TTLs, the master names those entries and changes nothing.
 
 This command converts the state anyway, and prints what it has changed. Run it as the user who owns
 the directories. The earlier build cannot open them afterwards.`,
