@@ -35,16 +35,26 @@ func (g *Group) Go(ctx context.Context, name string, fn func() error) error {
 		}
 	}
 
+	g.add()
+	g.h.Go(name, func() { g.finish(fn()) })
+	return nil
+}
+
+// Track makes Wait wait until the result is called, for work that runs in another's goroutine. The
+// group must have no limit.
+func (g *Group) Track() (done func()) {
+	g.add()
+	return func() { g.finish(nil) }
+}
+
+func (g *Group) add() {
 	g.mu.Lock()
+	defer g.mu.Unlock()
+
 	if g.running == 0 {
 		g.idle = g.h.NewEvent()
 	}
-
 	g.running++
-	g.mu.Unlock()
-
-	g.h.Go(name, func() { g.finish(fn()) })
-	return nil
 }
 
 // finish records the end of a goroutine. The error is recorded before the slot is released, so that

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -36,6 +38,7 @@ const (
 	keepaliveInterval   = 10 * time.Second
 	keepaliveTimeout    = 5 * time.Second
 	dialBackoffCeiling  = 2 * time.Second
+	extraConnIdleTime   = time.Minute // see spreadConn
 	cancelGrace         = time.Second
 )
 
@@ -146,7 +149,7 @@ func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 	params.Backoff.Jitter = 0.2
 	params.Backoff.MaxDelay = dialBackoffCeiling
 
-	conn, err := grpc.NewClient("passthrough:///"+target, append([]grpc.DialOption{
+	options = append([]grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(sockets.Dial),
 		grpc.WithConnectParams(params),
@@ -158,11 +161,17 @@ func (*Real) Dial(target string, options ...grpc.DialOption) (Conn, error) {
 		experimental.WithBufferPool(frames),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: keepaliveInterval, Timeout: keepaliveTimeout}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(MaxMessageBytes), grpc.MaxCallSendMsgSize(MaxMessageBytes)),
-	}, options...)...)
+	}, options...)
+
+	conn, err := grpc.NewClient("passthrough:///"+target, options...)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", target, err)
 	}
-	return conn, nil
+
+	// A connection keeps about one core busy.
+	return newSpreadConn(conn, runtime.GOMAXPROCS(0), func() (*grpc.ClientConn, error) {
+		return grpc.NewClient(conn.Target(), append(slices.Clip(options), grpc.WithIdleTimeout(extraConnIdleTime))...)
+	}), nil
 }
 
 // ListenForMetadata is like h.Listen, but uses smaller buffers and flow-control windows, which suit

@@ -64,6 +64,9 @@ func (d diskFS) Unwrap() vfs.FS { return d.FS }
 type diskFile struct {
 	vfs.File
 
+	// writing makes concurrent writers sleep. They would spin on the kernel's lock of the inode.
+	writing sync.Mutex
+
 	mu     sync.Mutex
 	guards int // number of Guard calls that share the descriptor's flock
 }
@@ -75,6 +78,8 @@ const writePieceBytes = 128 << 10
 
 // WriteAt implements vfs.File. It writes at most writePieceBytes at a time.
 func (f *diskFile) WriteAt(p []byte, offset int64) (int, error) {
+	f.writing.Lock()
+	defer f.writing.Unlock()
 	return writeInPieces(f.File, p, offset)
 }
 
