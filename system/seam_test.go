@@ -66,6 +66,7 @@ var exempt = map[string]string{
 	"fuse/internal/interrupt":        "it watches the signals of real processes",
 	"system/gateway":                 "it serves HTTP with outside libraries, on top of the public client",
 	"system/security/transport":      "it secures real connections, which the simulator replaces",
+	"system/rpc/inprocess":           "it stands for real connections, which the simulator replaces",
 	"system/security/pki":            "it creates real keys and certificate files",
 	"system/security/oidc":           "it wraps go-oidc",
 	"system/config":                  "configuration is read from files and the environment before there is a host",

@@ -65,7 +65,7 @@ func (pageCodec) Marshal(v any) (mem.BufferSlice, error) {
 // readHead returns m without its data. New fields must be added here, which
 // TestCodecKeepsEveryField checks.
 func readHead(m *pb.ReadResponse) vtMessage {
-	return &pb.ReadResponse{Offset: m.Offset, Cached: m.Cached, Crc32C: m.Crc32C, Relay: m.Relay}
+	return &pb.ReadResponse{Offset: m.Offset, Cached: m.Cached, Crc32C: m.Crc32C, Relay: m.Relay, Place: m.Place}
 }
 
 // writeHead is like readHead for a WriteRequest.

@@ -107,8 +107,12 @@ func (t *Transport) acceptOwner(raw net.Conn) (net.Conn, *connInfo, error) {
 		return nil, nil, err
 	}
 
+	return raw, ownerInfo(uid), nil
+}
+
+func ownerInfo(uid int) *connInfo {
 	name, groups := Account(uid)
-	return raw, &connInfo{principal: security.NewPrincipal(security.Owner, name, groups...)}, nil
+	return &connInfo{principal: security.NewPrincipal(security.Owner, name, groups...)}
 }
 
 // callerOf returns the ID of the local user at the other end of an accepted connection.

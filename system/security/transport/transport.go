@@ -24,6 +24,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/rpc/inprocess"
 	"github.com/forebay/forebay/system/security"
 )
 
@@ -232,12 +233,17 @@ type securedHost struct {
 	t *Transport
 }
 
-// Listen implements host.Host.
+// Listen implements host.Host. This process reaches its own private servers without a socket.
 func (h securedHost) Listen(addr string, options ...grpc.ServerOption) (host.Server, error) {
 	if h.t.certs != nil {
 		options = append(options, grpc.ReadBufferSize(tlsRecordBytes))
 	}
-	return h.Host.Listen(addr, append(options, grpc.Creds(grpcCredentials{h.t}))...)
+
+	server, err := h.Host.Listen(addr, append(options, grpc.Creds(grpcCredentials{h.t}))...)
+	if err != nil || h.t.certs != nil || !h.t.cfg.Private {
+		return server, err
+	}
+	return inprocess.Serve(h.Host, server, ownerInfo(os.Geteuid())), nil
 }
 
 // Dial implements host.Host.
@@ -249,10 +255,15 @@ func (h securedHost) Dial(target string, options ...grpc.DialOption) (host.Conn,
 	}
 
 	dial := func() (host.Conn, error) { return h.Host.Dial(target, options...) }
-	if h.t.certs == nil && h.t.token == nil {
-		return dial()
+	if h.t.certs != nil || h.t.token != nil {
+		return newRedialingConn(h.t, dial)
 	}
-	return newRedialingConn(h.t, dial)
+	if !h.t.UsesToken() {
+		if conn, ok := inprocess.Dial(target); ok {
+			return conn, nil
+		}
+	}
+	return dial()
 }
 
 // trustsUID reports whether a local user may act as a server of this process's cluster.
