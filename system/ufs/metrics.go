@@ -202,8 +202,20 @@ type meteredWriter struct {
 	err error
 }
 
-func (w *meteredWriter) Write(p []byte) (int, error) {
-	n, err := w.Writer.Write(p)
+func (w *meteredWriter) Write(p []byte) (int, error) { return w.wrote(w.Writer.Write(p)) }
+
+// WriteBorrowed implements Borrower.
+func (w *meteredWriter) WriteBorrowed(p []byte, file Lender) (int, error) {
+	return w.wrote(WriteBorrowed(w.Writer, p, file))
+}
+
+// ReturnBorrowed implements Borrower.
+func (w *meteredWriter) ReturnBorrowed() error {
+	_, err := w.wrote(0, ReturnBorrowed(w.Writer))
+	return err
+}
+
+func (w *meteredWriter) wrote(n int, err error) (int, error) {
 	w.m.c.ops[OpWrite].bytes.Add(int64(n))
 	if err != nil {
 		w.err = err

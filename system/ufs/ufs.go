@@ -55,6 +55,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/ufs/transfer"
 )
 
 // Entry describes an object, directory or symbolic link in an under store.
@@ -273,6 +274,14 @@ type Sweeper interface {
 	SetUploader(id string)
 	// Sweep aborts the old uploads, and all that have the store's ID. None of those may be running.
 	Sweep(ctx context.Context)
+}
+
+// Scheduled is implemented by stores that upload in the background, or can tell when they are
+// throttled. Find it with As.
+type Scheduled interface {
+	// SetScheduler makes the store share a scheduler with its user. It must be called before the
+	// store is used.
+	SetScheduler(*transfer.Scheduler)
 }
 
 // Under-store mount options that both the master and the local driver interpret.

@@ -26,14 +26,26 @@ func (w *wrappedWriter) step(bytes int) call {
 	}
 }
 
-// Write continues each attempt with the unwritten part of p, and returns the total of all attempts.
-func (w *wrappedWriter) Write(p []byte) (written int, err error) {
+func (w *wrappedWriter) Write(p []byte) (int, error) { return w.write(p, w.inner.Write) }
+
+// WriteBorrowed implements Borrower.
+func (w *wrappedWriter) WriteBorrowed(p []byte, file Lender) (int, error) {
+	return w.write(p, func(p []byte) (int, error) { return WriteBorrowed(w.inner, p, file) })
+}
+
+// write continues each attempt with the unwritten part of p, and returns the total of all attempts.
+func (w *wrappedWriter) write(p []byte, attempt func([]byte) (int, error)) (written int, err error) {
 	err = intercept(w.ctx, w.interceptor, w.step(len(p)), func() error {
-		n, err := w.inner.Write(p[written:])
+		n, err := attempt(p[written:])
 		written += n
 		return err
 	})
 	return written, err
+}
+
+// ReturnBorrowed implements Borrower.
+func (w *wrappedWriter) ReturnBorrowed() error {
+	return intercept(w.ctx, w.interceptor, w.step(0), func() error { return ReturnBorrowed(w.inner) })
 }
 
 // Splice costs a request, because no limit on bandwidth bounds the work that it gives the store.

@@ -170,7 +170,7 @@ func (b *bucket) rewrite(
 			return "", errors.Join(err, objectstore.ErrNotApplied)
 		}
 
-		part, err := u.PutPart(ctx, len(parts)+1, data)
+		part, err := u.PutPart(ctx, len(parts)+1, objectstore.PartOf(data))
 		if err != nil {
 			return "", errors.Join(err, objectstore.ErrNotApplied)
 		}

@@ -133,12 +133,16 @@ func (u upload) blob() *blockblob.Client {
 	return objectstore.Latest(u.bucket).client.NewBlockBlobClient(u.key)
 }
 
-func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
+func (u upload) PutPart(ctx context.Context, number int, data *objectstore.PartData) (objectstore.Part, error) {
+	sum, err := data.Sum(md5.New())
+	if err != nil {
+		return objectstore.Part{}, err
+	}
+
 	id := u.blockID(number)
-	sum := md5.Sum(data)
-	_, err := u.blob().StageBlock(ctx, id, streaming.NopCloser(bytes.NewReader(data)),
+	_, err = u.blob().StageBlock(ctx, id, streaming.NopCloser(data.Body()),
 		&blockblob.StageBlockOptions{
-			CPKScopeInfo: u.scope, TransactionalValidation: blob.TransferValidationTypeMD5(sum[:]),
+			CPKScopeInfo: u.scope, TransactionalValidation: blob.TransferValidationTypeMD5(sum),
 		})
 	return objectstore.Part{Number: number, ETag: id}, err
 }

@@ -114,10 +114,11 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 	return u, nil
 }
 
-func (u *upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
+func (u *upload) PutPart(ctx context.Context, number int, data *objectstore.PartData) (objectstore.Part, error) {
 	defer context.AfterFunc(ctx, u.cancel)()
-	_, err := u.pipe.Write(data)
+	_, err := io.Copy(u.pipe, data.Body())
 	if err != nil {
+		_ = u.pipe.CloseWithError(err) // The part may be unreadable. It always succeeds.
 		<-u.done
 		err = cmp.Or(u.err, err)
 	}

@@ -153,7 +153,7 @@ type Page struct {
 type Upload interface {
 	// PutPart writes a part. Parts are numbered from 1. It may be called concurrently, unless the
 	// bucket has Config.SequentialParts.
-	PutPart(ctx context.Context, number int, data []byte) (Part, error)
+	PutPart(ctx context.Context, number int, data *PartData) (Part, error)
 	// Prepare is called once all parts are written. It returns the version that the object will
 	// have, or "" if that is not known yet.
 	Prepare(ctx context.Context, parts []Part) (version string, err error)

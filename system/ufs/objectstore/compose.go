@@ -8,6 +8,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/transfer"
 )
 
 // MaxCopyPartBytes is the largest part that is copied on the server in one request.
@@ -35,7 +36,7 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 		return false, nil
 	}
 
-	w.aligning = len(w.buffer) > 0 && len(w.buffer) < MinPartBytes
+	w.aligning = w.filled() > 0 && w.filled() < MinPartBytes
 	if w.aligning {
 		return false, nil
 	}
@@ -55,7 +56,7 @@ func (w *writer) Splice(e ufs.Extent) (bool, error) {
 		part.Offset, part.Length = e.Offset+e.Length*i/count, e.Length*(i+1)/count-e.Length*i/count
 		part.Last = e.Last && i == count-1
 		p := &pendingPart{number: len(w.parts) + 1}
-		p.send = func(ctx context.Context, number int) (Part, error) { return w.copyPart(ctx, number, part) }
+		p.send = func(ctx context.Context, _ *transfer.Stream) (Part, error) { return w.copyPart(ctx, p.number, part) }
 		w.start(p)
 		if i == 0 && w.cannotCopy(p) {
 			return false, nil
@@ -108,11 +109,10 @@ func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (p
 	return part, err
 }
 
-// rewrittenPart is the new content of a part, of which Rewrite has received the first filled bytes.
+// rewrittenPart is the beginning of a part's new content.
 type rewrittenPart struct {
 	number int
-	data   []byte
-	filled int64
+	buffer *partBuffer
 }
 
 // Rewrite implements ufs.Writer. It uploads a part again once it has all of it.
@@ -120,8 +120,11 @@ func (w *writer) Rewrite(p []byte, offset int64) error {
 	if w.sealed {
 		return ufs.ErrWriterState("write", w.path)
 	}
-	if buffered := w.size - int64(len(w.buffer)); offset >= buffered {
-		copy(w.buffer[offset-buffered:], p)
+	if unsent := w.size - w.filled(); offset >= unsent {
+		if err := w.load(w.ctx, w.partBytes()); err != nil {
+			return err
+		}
+		copy(w.buffer.data[offset-unsent:], p)
 		return nil
 	}
 
@@ -135,16 +138,18 @@ func (w *writer) Rewrite(p []byte, offset int64) error {
 	}
 
 	if w.rewritten == nil {
-		w.rewritten = &rewrittenPart{number: index + 1, data: make([]byte, end-start)}
+		w.rewritten = &rewrittenPart{number: index + 1, buffer: &partBuffer{s: w.s}}
 	}
 	r := w.rewritten
-	if r.number != index+1 || r.filled != offset-start {
+	if r.number != index+1 || int64(len(r.buffer.data)) != offset-start {
 		return ufs.ErrCannotRewrite(w.path)
 	}
 
-	copy(r.data[r.filled:], p)
+	if err := r.buffer.grow(w.ctx, end-start, end-start); err != nil {
+		return dfs.Wrap(err, "write", w.path)
+	}
 	if offset+int64(len(p)) < end {
-		r.filled += int64(len(p))
+		r.buffer.data = append(r.buffer.data, p...)
 		return nil
 	}
 
@@ -154,7 +159,9 @@ func (w *writer) Rewrite(p []byte, offset int64) error {
 			return err
 		}
 	}
-	if err := w.putPart(w.ctx, r.number, r.data); err != nil {
+	r.buffer.data = append(r.buffer.data, p...)
+	if err := w.putBuffer(w.ctx, r.number, r.buffer); err != nil {
+		r.buffer.data = r.buffer.data[:offset-start] // The call may be repeated.
 		return err
 	}
 

@@ -197,7 +197,7 @@ func (p *conditionProbe) refusesUpload(ctx context.Context, c ufs.Condition) boo
 		}
 		defer func() { _ = upload.Abort(ctx) }() // At worst one byte remains.
 
-		part, err := upload.PutPart(ctx, 1, []byte{0})
+		part, err := upload.PutPart(ctx, 1, PartOf([]byte{0}))
 		if err != nil {
 			return err
 		}

@@ -26,6 +26,14 @@ const (
 	maxPartBytes     = 400 << 20 // Later parts are ten times as large, and Azure allows 4,000 MiB.
 )
 
+// Settings of a connection, of which a store may have thousands. Long reads and writes bypass its
+// buffers.
+const (
+	connBufferBytes = 16 << 10
+	maxUnsentBytes  = 256 << 10 // in the kernel, which would otherwise take megabytes
+	maxIdleConns    = 4096
+)
+
 // Options are the under-store mount options that every object store has.
 type Options struct {
 	CA        string // certificates in PEM to trust besides the system's
@@ -50,18 +58,22 @@ func (o Options) Transport() (*http.Transport, error) {
 	}
 
 	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
-		return sockets.DialTimeout(ctx, address, 5*time.Second)
+		conn, err := sockets.DialTimeout(ctx, address, 5*time.Second)
+		if err == nil {
+			sockets.LimitUnsent(conn, maxUnsentBytes)
+		}
+		return conn, err
 	}
 	t := &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
 		DialContext:           dial,
-		MaxIdleConnsPerHost:   256,
+		MaxIdleConnsPerHost:   maxIdleConns,
 		IdleConnTimeout:       time.Minute,
 		TLSHandshakeTimeout:   5 * time.Second,
 		ResponseHeaderTimeout: time.Minute,
 		DisableCompression:    true,
-		WriteBufferSize:       64 << 10,
-		ReadBufferSize:        64 << 10,
+		WriteBufferSize:       connBufferBytes,
+		ReadBufferSize:        connBufferBytes,
 	}
 
 	if o.CA != "" {

@@ -43,6 +43,10 @@ func (s *Store) Open(ctx context.Context, path string, offset, length int64) (io
 			return &reader{s: s, path: path, body: body, left: length, fingerprint: version}, nil
 		}
 
+		if IsTransient(s.bucket(), err) {
+			s.scheduler.Down.Refused()
+		}
+
 		// Both errors are ambiguous, so openEmpty calls Stat. NotFound may mean that the path is a
 		// directory, and ErrRange may mean that the object was replaced during the request.
 		err = s.convertForRead(ctx, err, "open", s.key(path))

@@ -41,11 +41,13 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/transfer"
 )
 
 // maxKeyBytes is the longest key that all supported stores accept.
@@ -58,8 +60,9 @@ type Store struct {
 	cfg    Config
 	prefix string // "" or "a/b/"
 
-	partMemory    *host.Semaphore // see maxPartsInFlightBytes
-	rewriteMemory *host.Semaphore // see maxRewritingBytes
+	scheduler     *transfer.Scheduler
+	spareParts    sync.Pool       // of *[]byte with the capacity cfg.PartBytes
+	rewriteMemory *host.Semaphore // see rewritingShare
 	measured      measurement
 	abilities     abilities
 	// hashedVersions is set while the last Put has confirmed Config.MD5Versions, which a bucket's
@@ -76,8 +79,8 @@ type Store struct {
 
 // New returns the store at cfg.Prefix in b without sending a request. Drivers call Open.
 func New(h host.Host, b Bucket, cfg Config) *Store {
-	s := &Store{h: h, opened: b, cfg: cfg, partMemory: host.NewSemaphore(h, maxPartsInFlightBytes)}
-	s.rewriteMemory = host.NewSemaphore(h, maxRewritingBytes)
+	s := &Store{h: h, opened: b, cfg: cfg, scheduler: transfer.NewBudget(h).NewScheduler()}
+	s.rewriteMemory = host.NewSemaphore(h, host.MemoryBytes(h)/rewritingShare)
 	s.measured.running = host.NewSemaphore(h, 1)
 	s.nextSweep.Store(h.Now().Add(firstSweepDelay).UnixNano())
 	if cfg.Prefix != "" {

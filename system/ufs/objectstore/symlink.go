@@ -51,7 +51,8 @@ func (s *Store) createSymlink(ctx context.Context, path, target string) (ufs.Wri
 		Metadata: map[string]string{symlinkKey: escaped},
 	}
 	return &writer{
-		s: s, ctx: ctx, path: path, buffer: content, properties: properties, symlink: target, sealed: true,
+		s: s, ctx: ctx, path: path, buffer: &partBuffer{s: s, data: content}, properties: properties,
+		symlink: target, sealed: true,
 	}, nil
 }
 

@@ -14,15 +14,10 @@ import (
 
 // Limits on uploads.
 const (
-	// concurrentParts and concurrentCopies are the numbers of parts that one writer uploads, and
-	// has the server copy, at a time.
-	concurrentParts  = 8
+	// concurrentCopies is the number of parts that one writer has the server copy at a time.
 	concurrentCopies = 16
-	// maxPartsInFlightBytes bounds the memory of the parts that all writers of a store are
-	// uploading, beyond one part for each writer.
-	maxPartsInFlightBytes = 512 << 20
-	// maxRewritingBytes bounds the memory of the objects that renames are writing again.
-	maxRewritingBytes = 128 << 20
+	// rewritingShare is the part of the process's memory for the objects that renames write again.
+	rewritingShare = 32
 	// abortGrace is how long an abort waits for the parts that are on their way.
 	abortGrace = 5 * time.Second
 )
@@ -41,7 +36,7 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 		return nil, err
 	}
 	o.Properties.Storage = storage
-	return &writer{s: s, ctx: ctx, path: path, properties: o.Properties}, nil
+	return &writer{s: s, ctx: ctx, path: path, properties: o.Properties, buffer: &partBuffer{s: s}}, nil
 }
 
 // writer uploads an object. It fills one part while earlier parts are uploaded in the background.
@@ -51,12 +46,16 @@ type writer struct {
 	s          *Store
 	ctx        context.Context
 	path       string
-	buffer     []byte
 	size       int64
 	properties dfs.Properties // as given to Create
 	symlink    string         // as given to Create
 	sealed     bool           // no more data is accepted
 	done       bool           // committed or aborted
+	// The part that is being filled is either in buffer, or is the last borrowed bytes of file.
+	buffer   *partBuffer
+	borrowed int64
+	file     ufs.Lender
+
 	// aligning is set if Splice has found too little data in the buffer. The part may then grow
 	// beyond its usual size, so that the data that the caller adds does not start another short
 	// part.
@@ -76,22 +75,9 @@ type writer struct {
 	ends       []int64        // the offset in the object at which each part ends
 	pending    []*pendingPart // in the order in which they were started
 	rewritten  *rewrittenPart // the part that Rewrite has begun to replace, or nil
-	spare      []byte         // the buffer of a part that has been uploaded
 	copies     *host.Semaphore
 	partsCtx   context.Context
 	cancel     context.CancelFunc // cancels partsCtx
-}
-
-// pendingPart is a part that is being sent, or has failed.
-type pendingPart struct {
-	number   int
-	send     func(ctx context.Context, number int) (Part, error)
-	data     []byte // nil for a copy
-	reserved int64  // bytes acquired from Store.partMemory
-
-	done   host.Event // nil after a failure has been reported
-	result Part
-	err    error
 }
 
 // partBytes returns the size of the part that is being filled. It grows tenfold once half of the
@@ -108,46 +94,83 @@ func (w *writer) partBytes() int64 {
 
 // Write implements io.Writer. It uploads a full part only when more data follows, so an object of
 // exactly one part takes a single PUT.
-func (w *writer) Write(p []byte) (int, error) {
+func (w *writer) Write(p []byte) (int, error) { return w.write(p, false) }
+
+// WriteBorrowed implements ufs.Borrower.
+func (w *writer) WriteBorrowed(p []byte, file ufs.Lender) (int, error) {
+	w.file = borrowedFile{file}
+	return w.write(p, true)
+}
+
+// ReturnBorrowed implements ufs.Borrower.
+func (w *writer) ReturnBorrowed() error {
+	if err := w.await(w.ctx, 0); err != nil {
+		return err
+	}
+	return w.load(w.ctx, w.partBytes())
+}
+
+func (w *writer) write(p []byte, mayBorrow bool) (taken int, err error) {
 	if w.sealed {
 		return 0, ufs.ErrWriterState("write", w.path)
 	}
 
-	taken := 0
 	for len(p) > 0 {
-		free := w.partBytes() - int64(len(w.buffer))
-		if free <= 0 {
+		n := min(w.partBytes()-w.filled(), int64(len(p)))
+		if n <= 0 {
 			if err := w.flush(w.ctx); err != nil {
 				return taken, err
 			}
 			continue
 		}
 
-		n := int(min(free, int64(len(p))))
-		w.grow(n)
-		w.buffer = append(w.buffer, p[:n]...)
-		w.size += int64(n)
-		p, taken = p[n:], taken+n
+		if mayBorrow && len(w.buffer.data) == 0 {
+			w.borrowed += n
+		} else if err := w.keep(p[:n]); err != nil {
+			return taken, err
+		}
+		w.size += n
+		p, taken = p[n:], taken+int(n)
 	}
 	return taken, nil
 }
 
-// grow makes space for n more bytes by doubling the buffer, up to the part size. Small objects
-// therefore do not allocate a whole part.
-func (w *writer) grow(n int) {
-	need := int64(len(w.buffer) + n)
-	if need <= int64(cap(w.buffer)) {
-		return
+// filled returns the length of the part that is being filled.
+func (w *writer) filled() int64 { return int64(len(w.buffer.data)) + w.borrowed }
+
+// keep appends p to the buffer.
+func (w *writer) keep(p []byte) error {
+	if err := w.load(w.ctx, w.partBytes()); err != nil {
+		return err
 	}
 
-	size := min(w.partBytes(), max(need, 2*int64(cap(w.buffer))))
-	if w.upload != nil {
-		size = w.partBytes()
+	need := w.filled() + int64(len(p))
+	if w.upload != nil { // The object is large, so the part is likely to become full.
+		need = w.partBytes()
+	}
+	if err := w.buffer.grow(w.ctx, need, w.partBytes()); err != nil {
+		return dfs.Wrap(err, "write", w.path)
 	}
 
-	bigger := make([]byte, len(w.buffer), size)
-	copy(bigger, w.buffer)
-	w.buffer = bigger
+	w.buffer.data = append(w.buffer.data, p...)
+	return nil
+}
+
+// load reads the borrowed bytes into the buffer, which may later get up to most bytes.
+func (w *writer) load(ctx context.Context, most int64) error {
+	if w.borrowed == 0 {
+		return nil
+	}
+	if err := w.buffer.grow(ctx, w.borrowed, most); err != nil {
+		return dfs.Wrap(err, "write", w.path)
+	}
+
+	data := w.buffer.data[:w.borrowed]
+	if _, err := w.file.ReadAt(data, w.size-w.borrowed); err != nil {
+		return dfs.Wrap(err, "write", w.path)
+	}
+	w.buffer.data, w.borrowed = data, 0
+	return nil
 }
 
 // startUpload starts the upload in parts, unless it has been started.
@@ -181,10 +204,10 @@ func (w *writer) startUpload(ctx context.Context) error {
 	return nil
 }
 
-// flush starts to upload the buffer, if it is not empty, as the next part. It waits while too many
-// parts are pending, and can be repeated after an error.
+// flush starts to upload the part that is being filled, unless it is empty. It can be repeated after
+// an error.
 func (w *writer) flush(ctx context.Context) error {
-	if len(w.buffer) == 0 {
+	if w.filled() == 0 {
 		return nil
 	}
 	if len(w.parts) == w.s.cfg.MaxParts {
@@ -196,13 +219,20 @@ func (w *writer) flush(ctx context.Context) error {
 	}
 
 	w.s.keepRecord(ctx, &w.record)
-	if err := w.putPart(ctx, len(w.parts)+1, w.buffer); err != nil {
+
+	var err error
+	if w.borrowed > 0 {
+		w.buffer.unreserve() // A failed load may have left one.
+		err = w.putBorrowed(ctx, len(w.parts)+1)
+	} else {
+		err = w.putBuffer(ctx, len(w.parts)+1, w.buffer)
+	}
+	if err != nil {
 		return err
 	}
 
 	w.addPart(w.size)
-	w.buffer = w.spare
-	w.spare = nil
+	w.buffer, w.borrowed = &partBuffer{s: w.s}, 0
 	w.aligning = false
 	return nil
 }
@@ -211,71 +241,6 @@ func (w *writer) flush(ctx context.Context) error {
 func (w *writer) addPart(end int64) {
 	w.parts = append(w.parts, Part{})
 	w.ends = append(w.ends, end)
-}
-
-// putPart starts to upload a part, and takes ownership of data unless it fails. It waits while too
-// many parts are pending.
-func (w *writer) putPart(ctx context.Context, number int, data []byte) error {
-	limit := concurrentParts
-	if w.s.cfg.SequentialParts {
-		limit = 1
-	}
-
-	p := &pendingPart{number: number, data: data}
-	for len(w.pending) > 0 && p.reserved == 0 {
-		if len(w.pending) < limit && w.s.partMemory.TryAcquire(int64(cap(data))) {
-			p.reserved = int64(cap(data))
-		} else if err := w.await(ctx, len(w.pending)-1); err != nil {
-			return err
-		}
-	}
-
-	p.send = func(ctx context.Context, number int) (Part, error) {
-		part, err := w.upload.PutPart(ctx, number, data)
-		return part, w.s.convertForBucket(err, "write", w.s.key(w.path))
-	}
-	w.pending = append(w.pending, p)
-	w.start(p)
-	return nil
-}
-
-func (w *writer) start(p *pendingPart) {
-	done := w.s.h.NewEvent()
-	p.done = done
-	w.s.h.Go("objectstore-part", func() {
-		p.result, p.err = p.send(w.partsCtx, p.number)
-		done.Set()
-	})
-}
-
-// await waits until at most limit parts are pending. It returns the error of the first part that
-// fails, which then stays pending.
-func (w *writer) await(ctx context.Context, limit int) error {
-	for _, p := range w.pending {
-		// After an outage all pending parts have failed. Restart them together, so that the outage
-		// costs the caller one retry.
-		if p.done == nil || (p != w.pending[0] && p.done.IsSet() && dfs.IsKind(p.err, dfs.Unavailable)) {
-			w.start(p)
-		}
-	}
-
-	for len(w.pending) > limit {
-		p := w.pending[0]
-		if err := p.done.Wait(ctx); err != nil {
-			return dfs.Wrap(err, "write", w.path)
-		}
-		if p.err != nil {
-			p.done = nil
-			return p.err
-		}
-
-		w.s.partMemory.Release(p.reserved)
-		w.parts[p.number-1], w.pending[0], w.pending = p.result, nil, w.pending[1:]
-		if p.data != nil {
-			w.spare = p.data[:0]
-		}
-	}
-	return nil
 }
 
 // Prepare implements ufs.Writer.
@@ -291,7 +256,12 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 	w.s.sweepIfDue(ctx)
 
 	if w.upload == nil {
-		w.body = &Body{Data: w.buffer}
+		if err := w.load(ctx, w.borrowed); err != nil {
+			return "", err
+		}
+
+		w.buffer.reserved.Shrink(int64(cap(w.buffer.data)))
+		w.body = &Body{Data: w.buffer.data}
 		w.commit = w.s.putCommit(w.body)
 		if w.s.hashedVersions.Load() && !usesKMS(w.properties.Storage) {
 			w.fingerprint = hex.EncodeToString(w.body.MD5())
@@ -301,8 +271,6 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 	}
 
 	w.commit.key = w.s.key(w.path)
-	w.buffer = nil
-	w.spare = nil
 	return w.fingerprint, nil
 }
 
@@ -340,6 +308,9 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	}
 
 	if w.body != nil {
+		sent := w.buffer.reserved.Sending()
+		defer sent()
+
 		checked, err := w.completeBody(ctx, path, o.If)
 		if err != nil {
 			return ufs.Entry{}, err
@@ -403,8 +374,12 @@ func (w *writer) aim(ctx context.Context, path string) error {
 func (w *writer) release() {
 	w.done = true
 	w.sealed = true
-	w.buffer = nil
-	w.spare = nil
+	w.buffer.unreserve()
+	w.buffer.data = nil
+	if w.rewritten != nil {
+		w.rewritten.buffer.unreserve()
+	}
+
 	w.rewritten = nil
 	w.body = nil
 	w.commit = nil
@@ -422,23 +397,7 @@ func (w *writer) Abort() {
 	}
 
 	inBackground(w.ctx, w.s.h, func(ctx context.Context) {
-		// A server may store a canceled part after the abort, so first let the parts finish.
-		grace, cancel := w.s.h.WithTimeout(ctx, abortGrace)
-		defer cancel()
-		for _, p := range w.pending {
-			if p.done != nil {
-				_ = p.done.Wait(grace)
-			}
-		}
-
-		w.cancel()
-		for _, p := range w.pending {
-			if p.done != nil {
-				_ = p.done.Wait(ctx)
-			}
-			w.s.partMemory.Release(p.reserved)
-		}
-		w.pending = nil
+		w.endParts(ctx)
 		w.s.abortUpload(ctx, w.upload, w.record)
 	})
 }

@@ -5,16 +5,18 @@ import "testing"
 // TestPartBuffer checks that the buffer grows gradually up to the part size and keeps its bytes,
 // and that the part size grows after half of the parts.
 func TestPartBuffer(t *testing.T) {
-	w := &writer{s: &Store{cfg: Config{PartBytes: 1000, MaxParts: 20}}}
+	s := &Store{cfg: Config{PartBytes: 1000, MaxParts: 20}}
+	w := &writer{s: s, buffer: &partBuffer{s: s}}
 	for i := range 1000 {
-		w.grow(1)
-		w.buffer = append(w.buffer, byte(i))
-		if cap(w.buffer) > 1000 || cap(w.buffer) > 2*len(w.buffer) {
-			t.Fatalf("%d bytes in a buffer of %d", len(w.buffer), cap(w.buffer))
+		if _, err := w.Write([]byte{byte(i)}); err != nil {
+			t.Fatal(err)
+		}
+		if cap(w.buffer.data) > 1000 || cap(w.buffer.data) > 2*len(w.buffer.data) {
+			t.Fatalf("%d bytes in a buffer of %d", len(w.buffer.data), cap(w.buffer.data))
 		}
 	}
 
-	for i, b := range w.buffer {
+	for i, b := range w.buffer.data {
 		if b != byte(i) {
 			t.Fatalf("byte %d is %d", i, b)
 		}

@@ -24,8 +24,14 @@ type laterHost struct {
 
 func (h *laterHost) Now() time.Time { return h.Host.Now().Add(time.Duration(h.ahead.Load())) }
 
-// Go runs fn at once, so that a sweep has ended when the call that started it returns.
-func (h *laterHost) Go(_ string, fn func()) { fn() }
+// Go runs all but transfers at once, so that a sweep has ended when the call that started it returns.
+func (h *laterHost) Go(name string, fn func()) {
+	if name == "transfer" {
+		h.Host.Go(name, fn)
+	} else {
+		fn()
+	}
+}
 
 // TestSweep checks that the upload and the hidden object of a crashed writer are removed after a
 // day, and that another program's upload is not.

@@ -86,23 +86,33 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 	return upload{b, key, id}, err
 }
 
-func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
+func (u upload) PutPart(ctx context.Context, number int, data *objectstore.PartData) (objectstore.Part, error) {
 	send := func(o minio.PutObjectPartOptions) (objectstore.Part, error) {
 		o.DisableContentSha256 = true
 		core := objectstore.Latest(u.bucket).core
-		part, err := core.PutObjectPart(ctx, u.name, u.key, u.id, number, bytes.NewReader(data), int64(len(data)), o)
+		part, err := core.PutObjectPart(ctx, u.name, u.key, u.id, number, data.Body(), data.Size(), o)
 		return objectstore.Part{Number: number, ETag: part.ETag}, err
 	}
 
 	if !u.needsMD5.Load() {
-		part, err := send(minio.PutObjectPartOptions{CustomHeader: http.Header{crcHeader: {crcOf(data)}}})
+		sum, err := data.Sum(crc32.NewIEEE())
+		if err != nil {
+			return objectstore.Part{}, err
+		}
+
+		header := http.Header{crcHeader: {base64.StdEncoding.EncodeToString(sum)}}
+		part, err := send(minio.PutObjectPartOptions{CustomHeader: header})
 		if !mayRejectCRC(err) {
 			return part, err
 		}
 	}
 
-	sum := md5.Sum(data)
-	part, err := send(minio.PutObjectPartOptions{Md5Base64: base64.StdEncoding.EncodeToString(sum[:])})
+	sum, err := data.Sum(md5.New())
+	if err != nil {
+		return objectstore.Part{}, err
+	}
+
+	part, err := send(minio.PutObjectPartOptions{Md5Base64: base64.StdEncoding.EncodeToString(sum)})
 	if err == nil {
 		u.needsMD5.Store(true)
 	}

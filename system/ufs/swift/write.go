@@ -1,7 +1,6 @@
 package swift
 
 import (
-	"bytes"
 	"context"
 	"crypto/md5"
 	"crypto/rand"
@@ -31,11 +30,13 @@ import (
 const uploadHeader = "X-Object-Meta-Forebay-Upload"
 
 // put sends a PUT request with a body, and returns the new object's version.
-func (b *bucket) put(ctx context.Context, r swift.RequestOpts, body []byte, exclusive bool) (string, error) {
+func (b *bucket) put(
+	ctx context.Context, r swift.RequestOpts, body *objectstore.PartData, exclusive bool,
+) (string, error) {
 	r.Operation, r.NoResponse, r.Headers = http.MethodPut, true, maps.Clone(r.Headers)
-	r.Headers["Content-Length"] = strconv.Itoa(len(body))
-	if len(body) > 0 {
-		r.Body = bytes.NewReader(body)
+	r.Headers["Content-Length"] = strconv.FormatInt(body.Size(), 10)
+	if body.Size() > 0 {
+		r.Body = body.Body()
 	}
 	if exclusive {
 		r.Headers["If-None-Match"] = "*"
@@ -128,11 +129,11 @@ func (b *bucket) putObject(
 		r.Headers["Content-Type"] = directoryType
 	}
 	if c.Absent || strings.HasSuffix(key, "/") {
-		return b.put(ctx, r, body.Data, c.Absent)
+		return b.put(ctx, r, objectstore.PartOf(body.Data), c.Absent)
 	}
 
 	err = b.replace(ctx, key, "", func() error {
-		version, err = b.put(ctx, r, body.Data, false)
+		version, err = b.put(ctx, r, objectstore.PartOf(body.Data), false)
 		return err
 	})
 	return version, err
@@ -194,7 +195,9 @@ func (u upload) prefix() string {
 func (u upload) segment(number int) string { return fmt.Sprintf("%s%05d", u.prefix(), number) }
 
 // putSegment writes a segment and returns its ETag.
-func (u upload) putSegment(ctx context.Context, number int, headers swift.Headers, data []byte) (string, error) {
+func (u upload) putSegment(
+	ctx context.Context, number int, headers swift.Headers, data *objectstore.PartData,
+) (string, error) {
 	r := swift.RequestOpts{Container: u.segments, ObjectName: u.segment(number), Headers: headers}
 	etag, err := u.put(ctx, r, data, false)
 	if objectstore.IsTransient(u, err) && !errors.Is(err, objectstore.ErrNotApplied) {
@@ -203,9 +206,14 @@ func (u upload) putSegment(ctx context.Context, number int, headers swift.Header
 	return etag, err
 }
 
-func (u upload) PutPart(ctx context.Context, number int, data []byte) (objectstore.Part, error) {
-	etag, err := u.putSegment(ctx, number, swift.Headers{"Etag": fmt.Sprintf("%x", md5.Sum(data))}, data)
-	return objectstore.Part{Number: number, ETag: etag, Size: int64(len(data))}, err
+func (u upload) PutPart(ctx context.Context, number int, data *objectstore.PartData) (objectstore.Part, error) {
+	sum, err := data.Sum(md5.New())
+	if err != nil {
+		return objectstore.Part{}, err
+	}
+
+	etag, err := u.putSegment(ctx, number, swift.Headers{"Etag": fmt.Sprintf("%x", sum)}, data)
+	return objectstore.Part{Number: number, ETag: etag, Size: data.Size()}, err
 }
 
 // copyHeaders returns the headers of a PUT request that copies source.
@@ -219,7 +227,7 @@ func (u upload) CopyPart(
 ) (objectstore.Part, error) {
 	headers := u.copyHeaders(source)
 	headers["Range"], headers["X-Fresh-Metadata"] = objectstore.RangeHeader(offset, length), "true"
-	etag, err := u.putSegment(ctx, number, headers, nil)
+	etag, err := u.putSegment(ctx, number, headers, objectstore.PartOf(nil))
 	return objectstore.Part{Number: number, ETag: etag, Size: length}, err
 }
 
@@ -244,7 +252,7 @@ func (u upload) Complete(ctx context.Context, parts []objectstore.Part, c ufs.Co
 	err = u.replace(ctx, u.key, u.id, func() error {
 		version, err = u.put(ctx, swift.RequestOpts{
 			ObjectName: u.key, Headers: u.headers, Parameters: url.Values{"multipart-manifest": {"put"}},
-		}, body, c.Absent)
+		}, objectstore.PartOf(body), c.Absent)
 		if statusOf(err) != http.StatusPreconditionFailed && !errors.Is(err, objectstore.ErrNotApplied) {
 			u.mayPublish.Store(true)
 		}
@@ -314,7 +322,7 @@ func (b *bucket) Copy(
 	err = b.replace(ctx, to, "", func() error {
 		headers := b.copyHeaders(source)
 		headers[uploadHeader] = ""
-		version, err = b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, nil, false)
+		version, err = b.put(ctx, swift.RequestOpts{ObjectName: to, Headers: headers}, objectstore.PartOf(nil), false)
 		return err
 	})
 	return version, err

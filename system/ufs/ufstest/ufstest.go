@@ -71,6 +71,7 @@ var cases = []testCase{
 	{"IfFingerprint", testIfFingerprint}, {"TreeListing", testTreeListing}, {"ChangeDuringRead", testChangeDuringRead},
 	{"ForeignKeys", testForeignKeys}, {"LostReplies", testLostReplies}, {"Append", testAppend},
 	{"Rewrite", testRewrite},
+	{"Borrowed", testBorrowed},
 	{"CommitElsewhere", testCommitElsewhere}, {"Properties", testProperties}, {"Races", testRaces},
 	{"RenameFingerprints", testRenameFingerprints}, {"RemoveFiles", testRemoveFiles},
 	{"Versions", testVersions}, {"SnapshotRepository", testSnapshotRepository}, {"SymlinkObjects", testSymlinkObjects},
