@@ -47,6 +47,7 @@ type row struct {
 var rows = []row{
 	{name: "warm small read", paths: cachedFiles, run: fileSystem.read},
 	{name: "repeated small read", paths: cachedFiles, before: readAndEvict, run: fileSystem.read},
+	{name: "cold small read", paths: uncachedFiles, run: fileSystem.read},
 	{name: "open", paths: cachedFiles, before: fileSystem.stat, run: fileSystem.open},
 	{name: "stat", paths: cachedFiles, run: fileSystem.stat},
 	{name: "list 1,000 entries", paths: fullDirectories, before: fileSystem.stat, run: fileSystem.list},
@@ -56,8 +57,7 @@ var rows = []row{
 	{name: "removal", paths: uncachedFiles, run: fileSystem.remove},
 	{name: "warm read of 1 GiB", large: true, paths: cachedFiles, run: fileSystem.read},
 	{name: "write of 1 GiB", large: true, paths: newNames, creates: true, run: fileSystem.write},
-	// This comes last, because a client stops trying short-circuit reads after several misses.
-	{name: "cold small read", paths: uncachedFiles, run: fileSystem.read},
+	{name: "100 scattered reads", paths: cachedLongFiles, run: fileSystem.scatter},
 }
 
 func readAndEvict(fs fileSystem, name string, sizeBytes int) error {
@@ -100,6 +100,8 @@ func cachedFiles(c *cluster, n, sizeBytes int) []string {
 	return names
 }
 
+func cachedLongFiles(c *cluster, n, _ int) []string { return cachedFiles(c, n, longerBytes) }
+
 // uncachedFiles each have their own directory, so that no sample is prefetched, and none finds its
 // directory changed by the previous one. A second file keeps the directory from becoming empty.
 func uncachedFiles(c *cluster, n, sizeBytes int) (names []string) {
@@ -134,6 +136,7 @@ type fileSystem interface {
 	enter(path string) (name string, err error)
 	read(name string, sizeBytes int) error
 	write(name string, sizeBytes int) error
+	scatter(name string, _ int) error
 	open(name string, _ int) error
 	stat(name string, _ int) error
 	list(name string, _ int) error
@@ -148,6 +151,18 @@ type fileSystem interface {
 func readAll(f io.ReadCloser, sizeBytes int) (err error) {
 	for done := 0; done < sizeBytes && err == nil; done += len(buffer) {
 		_, err = io.ReadFull(f, buffer[:min(len(buffer), sizeBytes-done)])
+	}
+	return errors.Join(err, f.Close())
+}
+
+// readScattered reads small pieces all over a file of longerBytes, and closes it.
+func readScattered(f interface {
+	io.ReaderAt
+	io.Closer
+}) (err error) {
+	const reads, stride = 100, 960 << 10
+	for i := int64(0); i < reads && err == nil; i++ {
+		_, err = f.ReadAt(buffer[:smallBytes], (1+i*37%reads)*stride)
 	}
 	return errors.Join(err, f.Close())
 }
@@ -175,6 +190,14 @@ func (m mounted) read(name string, sizeBytes int) error {
 		return err
 	}
 	return readAll(f, sizeBytes)
+}
+
+func (m mounted) scatter(name string, _ int) error {
+	f, err := os.Open(name)
+	if err != nil {
+		return err
+	}
+	return readScattered(f)
 }
 
 func (m mounted) write(name string, sizeBytes int) error {
@@ -223,6 +246,14 @@ func (g goClient) read(name string, sizeBytes int) error {
 		return err
 	}
 	return readAll(f, sizeBytes)
+}
+
+func (g goClient) scatter(name string, _ int) error {
+	f, err := g.client.Open(g.Context(), name)
+	if err != nil {
+		return err
+	}
+	return readScattered(f)
 }
 
 func (g goClient) write(name string, sizeBytes int) error {

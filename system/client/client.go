@@ -58,7 +58,7 @@ type Config struct {
 	// without a path that may have data. Dial sets it. See WithUnmappable.
 	CompleteListings bool
 
-	// ReadaheadBytes limits the readahead window of one file. The default is 128 MiB.
+	// ReadaheadBytes limits the readahead window of one file. The default is 2 GiB.
 	ReadaheadBytes int64
 	// ReadBufferBytes limits the readahead of all open files together. The default is 512 MiB.
 	ReadBufferBytes int64

@@ -45,7 +45,7 @@ type memWorker struct {
 	unreadable int64              // if positive, the offset of a byte whose chunk fails with Corrupted
 	stall      func()             // called before each read chunk; may block
 	hold       func(event string) // called without mu before each "write" and "commit"; may block
-	// here, if set, returns the extent for OpenLocal. It is called without mu.
+	// here, if set, returns the place for Read and OpenLocal. It is called without mu.
 	here func(*pb.OpenLocalRequest) *pb.OpenLocalResponse
 	// backing, if set, handles UpdateBackingFile.
 	backing func(*pb.UpdateBackingFileRequest) *pb.UpdateBackingFileResponse
@@ -303,6 +303,13 @@ func (w *memWorker) commit(
 }
 
 func (w *memWorker) Read(r *pb.ReadRequest, stream grpc.ServerStreamingServer[pb.ReadResponse]) error {
+	if r.PlaceFiles {
+		place, _ := w.OpenLocal(stream.Context(), &pb.OpenLocalRequest{File: r.File, Offset: r.Offset})
+		if place.Path != "" {
+			return stream.Send(&pb.ReadResponse{Offset: r.Offset, Place: place})
+		}
+	}
+
 	w.with(func() { w.asked++ })
 	for _, one := range append([]*pb.Range{{Offset: r.Offset, Length: r.Length}}, r.ExtraRanges...) {
 		if err := w.readRange(r, one, stream); err != nil {

@@ -98,9 +98,9 @@ func testVerifiedSet(t *testing.T) {
 	read(2<<20+70_000, 1<<20-70_000) // This read starts inside a chunk, and verifies that whole chunk.
 	whole(true, "fully read")
 
-	data[100]++ // Corrupt the cache file.
+	data[100_000]++ // Corrupt the cache file.
 	rewrite(t, path, data)
-	data[100]--
+	data[100_000]--
 	clock.setAge(t, path, settled)
 	reopen()
 	read(0, size) // The corrupt chunk is read from the worker over gRPC instead.

@@ -166,6 +166,34 @@ func testShortCircuitConcurrent(t *testing.T) {
 	}
 }
 
+// TestScatteredReadsAskOncePerBlock checks that a file keeps the places of all its blocks, with one
+// descriptor.
+func TestScatteredReadsAskOncePerBlock(t *testing.T) {
+	testenv.Virtual(t, testScatteredReadsAskOncePerBlock)
+}
+
+func testScatteredReadsAskOncePerBlock(t *testing.T) {
+	const blocks, blockBytes = 3, 8 << 20
+	c, cl, f, data := localFile(t, host.NewReal(), t.Context(), blocks*blockBytes, blockBytes)
+	tell := c.workers[0].here
+	var asked atomic.Int32
+	c.workers[0].setExtents(func(q *pb.OpenLocalRequest) *pb.OpenLocalResponse {
+		asked.Add(1)
+		return tell(q)
+	})
+
+	p := make([]byte, 4096)
+	for i := range 100 {
+		at := i * 2711 * len(p) % len(data)
+		if _, err := f.ReadAt(p, int64(at)); err != nil || !bytes.Equal(p, data[at:at+len(p)]) {
+			t.Fatalf("wrong bytes at %d, error %v", at, err)
+		}
+	}
+	if asked.Load() != blocks || cl.Stats().BytesLocal != 100*4096 || client.OpenParts(cl) != 1 {
+		t.Errorf("%d calls, %d local bytes, %d open files", asked.Load(), cl.Stats().BytesLocal, client.OpenParts(cl))
+	}
+}
+
 // TestShortCircuitInvalidExtents checks that an inconsistent extent causes a fallback to streaming.
 func TestShortCircuitInvalidExtents(t *testing.T) {
 	testenv.Virtual(t, testShortCircuitInvalidExtents)
@@ -210,11 +238,7 @@ func testShortCircuitInvalidExtents(t *testing.T) {
 			}
 		}
 
-		// After a failed short-circuit read, the client skips OpenLocal for a while. Read until it
-		// uses short-circuit reads again.
-		for before := cl.Stats().BytesLocal; before == cl.Stats().BytesLocal; {
-			read(func(*pb.OpenLocalResponse) {})
-		}
+		cl = c.newClientOn(host.NewReal(), c.address) // After a failure, a client asks for no place for a while.
 
 		asked.Store(false)
 		before := cl.Stats().BytesLocal
@@ -223,7 +247,7 @@ func testShortCircuitInvalidExtents(t *testing.T) {
 		if !asked.Load() || (cl.Stats().BytesLocal != before) != (name == "more than there is") {
 			// Of the invalid extents, only the one that is too long may still be read locally,
 			// because its first chunks are valid.
-			t.Errorf("%s: OpenLocal called = %v, %d bytes read locally",
+			t.Errorf("%s: place requested = %v, %d bytes read locally",
 				name, asked.Load(), cl.Stats().BytesLocal-before)
 		}
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/testenv"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
@@ -62,7 +63,32 @@ func (h *readerHost) ReadFileAt(path string, p []byte, offset int64) (int, error
 }
 
 func (h *readerHost) Dial(target string, options ...grpc.DialOption) (host.Conn, error) {
-	return h.Real.Dial(target, append(options, grpc.WithChainUnaryInterceptor(h.count))...)
+	return h.Real.Dial(target, append(options, grpc.WithChainUnaryInterceptor(h.count),
+		grpc.WithChainStreamInterceptor(h.countPlaces))...)
+}
+
+func (h *readerHost) countPlaces(
+	ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
+	stream, err := open(ctx, desc, conn, method, options...)
+	return placeCounter{stream, h}, err
+}
+
+type placeCounter struct {
+	grpc.ClientStream
+	h *readerHost
+}
+
+func (s placeCounter) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if page, ok := m.(*rpc.ReadPage); ok && err == nil && filepath.Ext(page.Place.GetPath()) == ".pack" {
+		s.h.lookups.Add(1)
+		if !page.Place.Packed || page.Place.DescriptorToken != nil {
+			s.h.segmentExtents.Add(1)
+		}
+	}
+	return err
 }
 
 func (h *readerHost) count(
@@ -251,9 +277,9 @@ func testSegmentsAreLocatedAtOnce(t *testing.T) {
 	}
 
 	r := newPackedReads(t, os.Geteuid(), lengths...)
-	for _, s := range r.files {
-		if !r.read(s) {
-			t.Errorf("%s was not read as a small file", s.Path)
+	for i, s := range r.files {
+		if known := r.read(s); known != (i >= 8) {
+			t.Errorf("the place of %s was known: %v", s.Path, known)
 		}
 	}
 	if lookups, noted := r.h.lookups.Load(), r.reader.Stats().AccessesNoted; lookups != 9 || noted != 0 {

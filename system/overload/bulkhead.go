@@ -100,15 +100,6 @@ func (b *Bulkhead[K]) Release(key K, weight int64) {
 	b.grantAndUnlock()
 }
 
-// Full reports whether key would have to wait for any more weight.
-func (b *Bulkhead[K]) Full(key K) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	s := b.shareLocked(key)
-	defer b.forgetLocked(key)
-	return s.waiters.Len() > 0 || !b.fitsLocked(s, 1)
-}
-
 // HeldBy returns the weight that key holds.
 func (b *Bulkhead[K]) HeldBy(key K) int64 {
 	b.mu.Lock()

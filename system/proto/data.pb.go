@@ -781,7 +781,11 @@ type ReadRequest struct {
 	// tree, and cached as an extra copy.
 	Relayed bool `protobuf:"varint,9,opt,name=relayed,proto3" json:"relayed,omitempty"`
 	// The read comes from a kernel. With no_footer, the worker takes it for a possible page fault.
-	FromKernel    bool `protobuf:"varint,10,opt,name=from_kernel,json=fromKernel,proto3" json:"from_kernel,omitempty"`
+	FromKernel bool `protobuf:"varint,10,opt,name=from_kernel,json=fromKernel,proto3" json:"from_kernel,omitempty"`
+	// The client may be able to read the worker's cache files, or its segments. The worker then
+	// answers for cached data with its place. See ReadResponse.place.
+	PlaceFiles    bool `protobuf:"varint,11,opt,name=place_files,json=placeFiles,proto3" json:"place_files,omitempty"`
+	PlaceRecords  bool `protobuf:"varint,12,opt,name=place_records,json=placeRecords,proto3" json:"place_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -882,6 +886,20 @@ func (x *ReadRequest) GetRelayed() bool {
 func (x *ReadRequest) GetFromKernel() bool {
 	if x != nil {
 		return x.FromKernel
+	}
+	return false
+}
+
+func (x *ReadRequest) GetPlaceFiles() bool {
+	if x != nil {
+		return x.PlaceFiles
+	}
+	return false
+}
+
+func (x *ReadRequest) GetPlaceRecords() bool {
+	if x != nil {
+		return x.PlaceRecords
 	}
 	return false
 }
@@ -1080,8 +1098,11 @@ type ReadResponse struct {
 	// 30 s. If data is empty, the stream ends here, and the client asks the relay for the rest. If
 	// the relay fails in any way, the client returns and lists it in Reader.failed_relays. After
 	// three failures in one read, it omits ReadRequest.reader.
-	Relay         *Relay `protobuf:"bytes,4,opt,name=relay,proto3" json:"relay,omitempty"`
-	Data          []byte `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
+	Relay *Relay `protobuf:"bytes,4,opt,name=relay,proto3" json:"relay,omitempty"`
+	// The bytes at offset are cached there. The response has no data, and the stream ends here. The
+	// client reports its reads with ReportLocalReads.
+	Place         *OpenLocalResponse `protobuf:"bytes,5,opt,name=place,proto3" json:"place,omitempty"`
+	Data          []byte             `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1140,6 +1161,13 @@ func (x *ReadResponse) GetCrc32C() uint32 {
 func (x *ReadResponse) GetRelay() *Relay {
 	if x != nil {
 		return x.Relay
+	}
+	return nil
+}
+
+func (x *ReadResponse) GetPlace() *OpenLocalResponse {
+	if x != nil {
+		return x.Place
 	}
 	return nil
 }
@@ -2844,8 +2872,11 @@ type OpenLocalResponse struct {
 	// A client that cannot open path can exchange this token for a file descriptor. It is empty if
 	// the worker does not pass descriptors.
 	DescriptorToken []byte `protobuf:"bytes,6,opt,name=descriptor_token,json=descriptorToken,proto3" json:"descriptor_token,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Only in ReadResponse.place: path is a segment, as in FileData, and the other fields are unset.
+	Packed        bool  `protobuf:"varint,7,opt,name=packed,proto3" json:"packed,omitempty"`
+	RecordOffset  int64 `protobuf:"varint,8,opt,name=record_offset,json=recordOffset,proto3" json:"record_offset,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *OpenLocalResponse) Reset() {
@@ -2918,6 +2949,20 @@ func (x *OpenLocalResponse) GetDescriptorToken() []byte {
 		return x.DescriptorToken
 	}
 	return nil
+}
+
+func (x *OpenLocalResponse) GetPacked() bool {
+	if x != nil {
+		return x.Packed
+	}
+	return false
+}
+
+func (x *OpenLocalResponse) GetRecordOffset() int64 {
+	if x != nil {
+		return x.RecordOffset
+	}
+	return 0
 }
 
 type ReportLocalReadsRequest struct {
@@ -3257,7 +3302,8 @@ type PrefetchRange struct {
 	File          *FileRef               `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`
 	Offset        int64                  `protobuf:"varint,2,opt,name=offset,proto3" json:"offset,omitempty"`
 	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
-	Holders       []string               `protobuf:"bytes,4,rep,name=holders,proto3" json:"holders,omitempty"` // the IDs of workers to copy the range from; the first 3 are tried
+	Holders       []string               `protobuf:"bytes,4,rep,name=holders,proto3" json:"holders,omitempty"`                          // the IDs of workers to copy the range from; the first 3 are tried
+	AheadBytes    int64                  `protobuf:"varint,5,opt,name=ahead_bytes,json=aheadBytes,proto3" json:"ahead_bytes,omitempty"` // for readahead: how far the end of the range is beyond the reader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3318,6 +3364,13 @@ func (x *PrefetchRange) GetHolders() []string {
 		return x.Holders
 	}
 	return nil
+}
+
+func (x *PrefetchRange) GetAheadBytes() int64 {
+	if x != nil {
+		return x.AheadBytes
+	}
+	return 0
 }
 
 type PrefetchResponse struct {
@@ -4003,7 +4056,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\vSnapshotRef\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12%\n" +
 	"\x0eobject_version\x18\x02 \x01(\tR\robjectVersion\x12\x12\n" +
-	"\x04path\x18\x03 \x01(\tR\x04path\"\xf4\x02\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\xba\x03\n" +
 	"\vReadRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4017,7 +4070,10 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\arelayed\x18\t \x01(\bR\arelayed\x12\x1f\n" +
 	"\vfrom_kernel\x18\n" +
 	" \x01(\bR\n" +
-	"fromKernel\"7\n" +
+	"fromKernel\x12\x1f\n" +
+	"\vplace_files\x18\v \x01(\bR\n" +
+	"placeFiles\x12#\n" +
+	"\rplace_records\x18\f \x01(\bR\fplaceRecords\"7\n" +
 	"\x05Range\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x02 \x01(\x03R\x06length\"k\n" +
@@ -4029,12 +4085,13 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x05Relay\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
-	"\x05local\x18\x03 \x01(\bR\x05local\"\x93\x01\n" +
+	"\x05local\x18\x03 \x01(\bR\x05local\"\xc8\x01\n" +
 	"\fReadResponse\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06cached\x18\x02 \x01(\bR\x06cached\x12\x16\n" +
 	"\x06crc32c\x18\x03 \x01(\rR\x06crc32c\x12'\n" +
-	"\x05relay\x18\x04 \x01(\v2\x11.forebay.v1.RelayR\x05relay\x12\x12\n" +
+	"\x05relay\x18\x04 \x01(\v2\x11.forebay.v1.RelayR\x05relay\x123\n" +
+	"\x05place\x18\x05 \x01(\v2\x1d.forebay.v1.OpenLocalResponseR\x05place\x12\x12\n" +
 	"\x04data\x18\x0f \x01(\fR\x04data\"\xac\x01\n" +
 	"\x12ReadForPeerRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
@@ -4173,7 +4230,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x10OpenLocalRequest\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x121\n" +
-	"\tread_type\x18\x03 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"\xc1\x01\n" +
+	"\tread_type\x18\x03 \x01(\x0e2\x14.forebay.v1.ReadTypeR\breadType\"\xfe\x01\n" +
 	"\x11OpenLocalResponse\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4181,7 +4238,9 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\vchunk_bytes\x18\x04 \x01(\x03R\n" +
 	"chunkBytes\x12\x1c\n" +
 	"\tchecksums\x18\x05 \x03(\aR\tchecksums\x12)\n" +
-	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\"a\n" +
+	"\x10descriptor_token\x18\x06 \x01(\fR\x0fdescriptorToken\x12\x16\n" +
+	"\x06packed\x18\a \x01(\bR\x06packed\x12#\n" +
+	"\rrecord_offset\x18\b \x01(\x03R\frecordOffset\"a\n" +
 	"\x17ReportLocalReadsRequest\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x03R\x05bytes\x120\n" +
 	"\x05files\x18\x02 \x03(\v2\x1a.forebay.v1.LocalFileReadsR\x05files\"\xce\x01\n" +
@@ -4202,12 +4261,14 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x04path\x18\x02 \x01(\tR\x04path\"x\n" +
 	"\x0fPrefetchRequest\x121\n" +
 	"\x06ranges\x18\x01 \x03(\v2\x19.forebay.v1.PrefetchRangeR\x06ranges\x122\n" +
-	"\x06reason\x18\x02 \x01(\x0e2\x1a.forebay.v1.PrefetchReasonR\x06reason\"\x82\x01\n" +
+	"\x06reason\x18\x02 \x01(\x0e2\x1a.forebay.v1.PrefetchReasonR\x06reason\"\xa3\x01\n" +
 	"\rPrefetchRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x16\n" +
 	"\x06length\x18\x03 \x01(\x03R\x06length\x12\x18\n" +
-	"\aholders\x18\x04 \x03(\tR\aholders\"H\n" +
+	"\aholders\x18\x04 \x03(\tR\aholders\x12\x1f\n" +
+	"\vahead_bytes\x18\x05 \x01(\x03R\n" +
+	"aheadBytes\"H\n" +
 	"\x10PrefetchResponse\x124\n" +
 	"\aresults\x18\x01 \x03(\v2\x1a.forebay.v1.PrefetchResultR\aresults\"^\n" +
 	"\x0ePrefetchResult\x12#\n" +
@@ -4369,94 +4430,95 @@ var file_forebay_v1_data_proto_depIdxs = []int32{
 	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	14, // 7: forebay.v1.ReadRequest.reader:type_name -> forebay.v1.Reader
 	15, // 8: forebay.v1.ReadResponse.relay:type_name -> forebay.v1.Relay
-	10, // 9: forebay.v1.ReadForPeerRequest.file:type_name -> forebay.v1.FileRef
-	10, // 10: forebay.v1.JoinBroadcastRequest.file:type_name -> forebay.v1.FileRef
-	21, // 11: forebay.v1.OfferBlocksRequest.blocks:type_name -> forebay.v1.OfferedBlock
-	10, // 12: forebay.v1.OfferedBlock.file:type_name -> forebay.v1.FileRef
-	13, // 13: forebay.v1.OfferedBlock.ranges:type_name -> forebay.v1.Range
-	51, // 14: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
-	10, // 15: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	62, // 16: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
-	14, // 17: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
-	25, // 18: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	63, // 19: forebay.v1.FileData.error:type_name -> forebay.v1.Error
-	15, // 20: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
-	27, // 21: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	28, // 22: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
-	10, // 23: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	64, // 24: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	10, // 25: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	10, // 26: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
-	32, // 27: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	63, // 28: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	58, // 29: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	59, // 30: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	60, // 31: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
-	10, // 32: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	65, // 33: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	10, // 34: forebay.v1.OpenLocalRequest.file:type_name -> forebay.v1.FileRef
-	62, // 35: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	44, // 36: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 37: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	62, // 38: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	13, // 39: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 40: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 41: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	49, // 42: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 43: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 44: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	51, // 45: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	63, // 46: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	53, // 47: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 48: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	57, // 49: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	12, // 50: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	23, // 51: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 52: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
-	18, // 53: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
-	20, // 54: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
-	26, // 55: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	30, // 56: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	33, // 57: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	35, // 58: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
-	37, // 59: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	39, // 60: forebay.v1.Data.CheckStore:input_type -> forebay.v1.CheckStoreRequest
-	55, // 61: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	41, // 62: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	43, // 63: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	46, // 64: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	48, // 65: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	52, // 66: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 67: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 68: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 69: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	66, // 70: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	16, // 71: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	24, // 72: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	16, // 73: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
-	19, // 74: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
-	22, // 75: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
-	29, // 76: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	31, // 77: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	34, // 78: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	36, // 79: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	38, // 80: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	40, // 81: forebay.v1.Data.CheckStore:output_type -> forebay.v1.CheckStoreResponse
-	56, // 82: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	42, // 83: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	45, // 84: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	47, // 85: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	50, // 86: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	54, // 87: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 88: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 89: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 90: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	67, // 91: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	71, // [71:92] is the sub-list for method output_type
-	50, // [50:71] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	42, // 9: forebay.v1.ReadResponse.place:type_name -> forebay.v1.OpenLocalResponse
+	10, // 10: forebay.v1.ReadForPeerRequest.file:type_name -> forebay.v1.FileRef
+	10, // 11: forebay.v1.JoinBroadcastRequest.file:type_name -> forebay.v1.FileRef
+	21, // 12: forebay.v1.OfferBlocksRequest.blocks:type_name -> forebay.v1.OfferedBlock
+	10, // 13: forebay.v1.OfferedBlock.file:type_name -> forebay.v1.FileRef
+	13, // 14: forebay.v1.OfferedBlock.ranges:type_name -> forebay.v1.Range
+	51, // 15: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
+	10, // 16: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
+	62, // 17: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	14, // 18: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
+	25, // 19: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
+	63, // 20: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	15, // 21: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
+	27, // 22: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
+	28, // 23: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	10, // 24: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	64, // 25: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	10, // 26: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	10, // 27: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
+	32, // 28: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
+	63, // 29: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	58, // 30: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	59, // 31: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	60, // 32: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	10, // 33: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	65, // 34: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	10, // 35: forebay.v1.OpenLocalRequest.file:type_name -> forebay.v1.FileRef
+	62, // 36: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	44, // 37: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 38: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	62, // 39: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	13, // 40: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 41: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 42: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	49, // 43: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 44: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 45: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	51, // 46: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	63, // 47: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	53, // 48: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 49: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	57, // 50: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	12, // 51: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	23, // 52: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 53: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
+	18, // 54: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
+	20, // 55: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
+	26, // 56: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	30, // 57: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	33, // 58: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	35, // 59: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	37, // 60: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	39, // 61: forebay.v1.Data.CheckStore:input_type -> forebay.v1.CheckStoreRequest
+	55, // 62: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	41, // 63: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	43, // 64: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	46, // 65: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	48, // 66: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	52, // 67: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 68: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 69: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 70: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	66, // 71: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	16, // 72: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	24, // 73: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	16, // 74: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
+	19, // 75: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
+	22, // 76: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
+	29, // 77: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	31, // 78: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	34, // 79: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	36, // 80: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	38, // 81: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	40, // 82: forebay.v1.Data.CheckStore:output_type -> forebay.v1.CheckStoreResponse
+	56, // 83: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	42, // 84: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	45, // 85: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	47, // 86: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	50, // 87: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	54, // 88: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 89: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 90: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 91: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	67, // 92: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	72, // [72:93] is the sub-list for method output_type
+	51, // [51:72] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_data_proto_init() }

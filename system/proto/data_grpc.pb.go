@@ -81,8 +81,8 @@ type DataClient interface {
 	CheckStore(ctx context.Context, in *CheckStoreRequest, opts ...grpc.CallOption) (*CheckStoreResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
 	ListUnderStore(ctx context.Context, in *ListUnderStoreRequest, opts ...grpc.CallOption) (*ListUnderStoreResponse, error)
-	// OpenLocal returns the location of cached data on the worker's disks, so that a client on the
-	// same machine can read it directly (a short-circuit read).
+	// OpenLocal returns the place of cached data on the worker's disks, as Read does, but never fetches
+	// or sends data. A client on the same machine can read it from there (a short-circuit read).
 	OpenLocal(ctx context.Context, in *OpenLocalRequest, opts ...grpc.CallOption) (*OpenLocalResponse, error)
 	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
 	// worker uses them only for statistics and eviction.
@@ -390,8 +390,8 @@ type DataServer interface {
 	CheckStore(context.Context, *CheckStoreRequest) (*CheckStoreResponse, error)
 	// ListUnderStore lists or stats a path directly in an under store, bypassing the namespace.
 	ListUnderStore(context.Context, *ListUnderStoreRequest) (*ListUnderStoreResponse, error)
-	// OpenLocal returns the location of cached data on the worker's disks, so that a client on the
-	// same machine can read it directly (a short-circuit read).
+	// OpenLocal returns the place of cached data on the worker's disks, as Read does, but never fetches
+	// or sends data. A client on the same machine can read it from there (a short-circuit read).
 	OpenLocal(context.Context, *OpenLocalRequest) (*OpenLocalResponse, error)
 	// ReportLocalReads tells the worker about short-circuit reads, which it cannot observe. The
 	// worker uses them only for statistics and eviction.

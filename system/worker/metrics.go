@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs/transfer"
 )
 
 // RegisterMetrics adds the worker's metrics to reg. They are read at each scrape.
@@ -55,6 +56,7 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 	reg.Count("corrupt_pages_total", "Cached pages that failed their checksums.", store.BadPages.Load)
 	reg.Count("lost_pages_total", "Corrupt pages that had not been persisted.", store.LostPages.Load)
 
+	w.registerTransferMetrics(reg)
 	w.registerShareMetrics(reg)
 	w.registerHandoverMetrics(reg)
 
@@ -92,6 +94,23 @@ func (w *Worker) RegisterMetrics(reg *metrics.Registry) {
 		}
 		return 0
 	})
+}
+
+func (w *Worker) registerTransferMetrics(reg *metrics.Registry) {
+	perDirection := func(name, help string, read func(transfer.Stats) int) {
+		reg.Values(name, help, []string{"direction"}, func(emit metrics.Emit) {
+			down, up := w.mounts.transfers()
+			emit(float64(read(down)), "down")
+			emit(float64(read(up)), "up")
+		})
+	}
+
+	perDirection("store_streams", "Requests that are moving data from or to under stores.",
+		func(s transfer.Stats) int { return s.Streams })
+	perDirection("store_stream_limit", "The number of streams that the worker has found to fill the links.",
+		func(s transfer.Stats) int { return s.Width })
+	perDirection("store_transfers_waiting", "Prefetches and parts that wait for a stream.",
+		func(s transfer.Stats) int { return s.Waiting })
 }
 
 // registerShareMetrics labels each cache share with its ID. Metrics are served without

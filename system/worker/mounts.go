@@ -10,22 +10,27 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/transfer"
 )
 
 // closeGrace is how long the under store of a removed mount stays open for reads in progress.
 const closeGrace = time.Minute
+
+const maxSchedulers = 1 << 14
 
 // mountCache opens under stores on first use and keeps them open, at most one per mount.
 //
 // The locks in openLocks are acquired before mu. No under-store method is called with mu held,
 // except Close on a store that finished opening after the cache was closed.
 type mountCache struct {
-	h     host.Host
-	open  func(context.Context, *proto.Mount) (ufs.Store, error)
-	fetch func(context.Context, dfs.MountID) ([]*proto.Mount, error)
-	log   *slog.Logger
+	h      host.Host
+	open   func(context.Context, *proto.Mount) (ufs.Store, error)
+	fetch  func(context.Context, dfs.MountID) ([]*proto.Mount, error)
+	log    *slog.Logger
+	budget *transfer.Budget
 	// openLocks ensure that concurrent readers of a mount open its under store only once. They are
 	// striped by mount ID, so that requests with invalid IDs cannot allocate more locks.
 	openLocks [64]*host.Mutex
@@ -33,6 +38,8 @@ type mountCache struct {
 	mu     sync.Mutex
 	stores map[dfs.MountID]*mountEntry
 	closed bool
+	// schedulers is bounded, because a request can name any mount.
+	schedulers flow.RecentMap[dfs.MountID, *transfer.Scheduler]
 }
 
 type mountEntry struct {
@@ -43,6 +50,8 @@ type mountEntry struct {
 func newMountCache(h host.Host, open func(context.Context, *proto.Mount) (ufs.Store, error),
 	fetch func(context.Context, dfs.MountID) ([]*proto.Mount, error), log *slog.Logger) *mountCache {
 	c := &mountCache{h: h, open: open, fetch: fetch, log: log, stores: map[dfs.MountID]*mountEntry{}}
+	c.budget = transfer.NewBudget(h)
+	c.schedulers.Limit = maxSchedulers
 	for i := range c.openLocks {
 		c.openLocks[i] = host.NewMutex(h)
 	}
@@ -57,6 +66,33 @@ func (c *mountCache) cached(id dfs.MountID) ufs.Store {
 		return m.store
 	}
 	return nil
+}
+
+// scheduler returns the scheduler of a mount's transfers, whether or not its store is open.
+func (c *mountCache) scheduler(id dfs.MountID) *transfer.Scheduler {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	s := c.schedulers.Get(id)
+	if s == nil {
+		s = c.budget.NewScheduler()
+	}
+	c.schedulers.Put(id, s)
+	return s
+}
+
+// transfers returns the sums over the open stores.
+func (c *mountCache) transfers() (down, up transfer.Stats) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+
+	for id := range c.stores {
+		if s := c.schedulers.Get(id); s != nil {
+			down.Add(s.Down.Stats())
+			up.Add(s.Up.Stats())
+		}
+	}
+	return down, up
 }
 
 // get returns a mount's under store, fetching the mount from the leader on first use. It returns
@@ -98,6 +134,9 @@ func (c *mountCache) add(ctx context.Context, m *proto.Mount) (ufs.Store, error)
 		return nil, dfs.Wrap(err, "open under store", m.Uri)
 	}
 
+	if scheduled, ok := ufs.As[ufs.Scheduled](store); ok {
+		scheduled.SetScheduler(c.scheduler(dfs.MountID(m.Id)))
+	}
 	if m.ReadOnly {
 		store = ufs.ReadOnly(store)
 	}

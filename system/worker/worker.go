@@ -230,6 +230,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 	c.Fetch.Adopted = func(b dfs.BlockID) { w.sender.AddStray(b) }
 	c.Fetch.Store = w.store
 	c.Fetch.Mount = w.mounts.get
+	c.Fetch.Scheduler = w.mounts.scheduler
 	c.Fetch.Logger = w.log
 	w.fetcher = fetch.New(h, c.Fetch)
 

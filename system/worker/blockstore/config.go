@@ -49,6 +49,9 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
+// descriptorShare keeps the open files, which take two descriptors each, to a quarter of the process's.
+const descriptorShare = 8
+
 // defaultOpenFiles is the default of Config.MaxOpenFiles.
 var defaultOpenFiles = host.NewLimit("blockstore.defaultOpenFiles", 1024, 1)
 
@@ -56,7 +59,7 @@ func (c *Config) setDefaults(h host.Host) {
 	setDefault(&c.PackBelowBytes, dfs.PageSizeBytes)
 	c.PackBelowBytes = min(c.PackBelowBytes, dfs.PageSizeBytes)
 	setDefault(&c.EagerIndexBytes, 64<<20)
-	setDefault(&c.MaxOpenFiles, defaultOpenFiles.On(h))
+	setDefault(&c.MaxOpenFiles, int(min(int64(defaultOpenFiles.On(h)), max(host.Descriptors(h)/descriptorShare, 1))))
 	setDefault(&c.WriteWait, 5*time.Second)
 	setDefault(&c.FillWait, 100*time.Millisecond)
 	setDefault(&c.DemoteBytesPerSecond, 256<<20)

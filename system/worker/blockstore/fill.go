@@ -214,11 +214,19 @@ func (s *Store) spillFill(ctx context.Context, x blockHandle, bytes int64) bool 
 	return s.space.move(x, target)
 }
 
-// WriteBack flushes a range within one block to disk and drops the range from the kernel's page
+// WriteBack flushes a range to disk and drops the range from the kernel's page
 // cache (see disk.WriteBacker). It is advisory and does not count as an access. It skips
 // packed files, and unpersisted files: the kernel reports a write error only once, and that error
 // must reach the sync in Commit rather than be consumed here.
 func (s *Store) WriteBack(ctx context.Context, ref *Ref, offset, length int64) {
+	for end := offset + length; offset < end; {
+		n := min(ref.BlockSize-offset%ref.BlockSize, end-offset)
+		s.writeBackInBlock(ctx, ref, offset, n)
+		offset += n
+	}
+}
+
+func (s *Store) writeBackInBlock(ctx context.Context, ref *Ref, offset, length int64) {
 	index, _ := ref.geometry().locate(offset)
 	s.index.mu.Lock()
 	f, found := s.index.files.get(ref.File)

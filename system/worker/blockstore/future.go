@@ -11,7 +11,7 @@ const (
 	// readaheadProtection is how long eviction avoids the blocks that were read ahead in a file.
 	// Policies that resist scans would otherwise evict them before the reader arrives.
 	readaheadProtection = 10 * time.Second
-	maxProtectedBytes   = 256 << 20 // for each file
+	minProtectedBytes   = 256 << 20 // for each file, which may have several readers
 	maxProtectedFiles   = 1024
 )
 
@@ -92,10 +92,11 @@ func (ix *memIndex) setNextUse(key dfs.BlockID, at int64) {
 	}
 }
 
-// ProtectReadahead records that a file is being read ahead up to the offset end. For the next
-// seconds, the blocks just before end are evicted last, until they have been read.
-func (s *Store) ProtectReadahead(ref *Ref, end int64) {
-	first, _ := ref.geometry().locate(max(end-min(maxProtectedBytes, s.CapacityBytes()/4), 0))
+// ProtectReadahead records that a file is being read ahead up to the offset end, which is
+// aheadBytes beyond its reader. For the next seconds, the blocks in between are evicted last, until
+// they have been read.
+func (s *Store) ProtectReadahead(ref *Ref, end, aheadBytes int64) {
+	first, _ := ref.geometry().locate(max(end-min(max(aheadBytes, minProtectedBytes), s.CapacityBytes()/4), 0))
 	last, _ := ref.geometry().locate(max(end-1, 0))
 	s.index.mu.Lock()
 	defer s.index.mu.Unlock()

@@ -8,7 +8,7 @@ import (
 // maxExtentPages limits an extent to 1 GiB, whose checksums take 64 KiB.
 const maxExtentPages = 1024
 
-// Extent is a run of consecutive cached pages in one data file.
+// Extent is a run of consecutive cached pages of one block.
 type Extent struct {
 	Path           string // data file, in which bytes are stored at their file offsets
 	Offset, Length int64
@@ -25,7 +25,7 @@ type Extent struct {
 // shorter.
 const ChunkBytes = chunkBytes
 
-// Locate returns the extent that starts with the page at offset, for a short-circuit read. ok is
+// Locate returns the extent that contains the page at offset, for a short-circuit read. ok is
 // false if the page is not cached. The call counts as an access, but does not protect the pages
 // from eviction; the reader detects eviction as a checksum mismatch. An unread block stays unread
 // until MarkRead, and for a packed file only MarkRead counts as an access.
@@ -50,34 +50,37 @@ func (s *Store) Locate(ref *Ref, offset int64) (extent Extent, ok bool) {
 		return extent, false
 	}
 
-	on := -1
-	var last *block
-	for at := offset / dfs.PageSizeBytes * dfs.PageSizeBytes; at < ref.Length &&
-		extent.Length < maxExtentPages*dfs.PageSizeBytes; at += dfs.PageSizeBytes {
-		index, page := ref.geometry().locate(at)
-		b := f.blocks.get(index)
-		if w := f.busy[index]; (w != nil && !w.writing) || !b.covers(ref, page) || (on >= 0 && b.tier != on) {
+	index, page := ref.geometry().locate(offset)
+	b := f.blocks.get(index)
+	if w := f.busy[index]; (w != nil && !w.writing) || !b.covers(ref, page) {
+		return extent, false
+	}
+	if s.tiers[b.tier].Stalled() != nil { // The client would hang in its own system call.
+		return extent, false
+	}
+
+	f.pairs[b.tier].exposed = true
+	if !b.unread {
+		s.index.touch(ref, f, b)
+	}
+
+	first := page
+	for first%maxExtentPages > 0 && b.covers(ref, first-1) {
+		first--
+	}
+
+	extent.Path = s.disk.pairPath(b.tier, f.id) + dataSuffix
+	extent.Offset = b.pageInfo(f.geometry, first).start
+	blockEnd := min(int64(index+1)*ref.BlockSize, ref.Length)
+	for page := first; page < first+maxExtentPages && extent.Offset+extent.Length < blockEnd; page++ {
+		if !b.covers(ref, page) {
 			break
-		}
-		if on < 0 && s.tiers[b.tier].Stalled() != nil {
-			break // The client would hang in its own system call.
-		}
-		if on < 0 {
-			on, extent.Offset, extent.Path = b.tier, at, s.disk.pairPath(b.tier, f.id)+dataSuffix
-			f.pairs[on].exposed = true
-		}
-		if b != last && !b.unread {
-			s.index.touch(ref, f, b)
-			last = b
 		}
 
 		stored := b.pageInfo(f.geometry, page)
 		extent.Length += stored.end - stored.start
 		extent.Checksums = append(extent.Checksums,
 			stored.checksums[:(stored.end-stored.start+chunkBytes-1)/chunkBytes]...)
-		if stored.end-stored.start < dfs.PageSizeBytes {
-			break
-		}
 	}
 
 	s.Counters.Hits.Add((extent.Length + dfs.PageSizeBytes - 1) / dfs.PageSizeBytes)

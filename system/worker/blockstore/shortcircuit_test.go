@@ -14,8 +14,8 @@ import (
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
-// TestLocate checks that an extent has the right location, data and checksums, and ends at the
-// first page that is not cached.
+// TestLocate checks that an extent has the right location, data and checksums, and spans the
+// adjacent cached pages of its block.
 func TestLocate(t *testing.T) { testenv.Virtual(t, testLocate) }
 
 func testLocate(t *testing.T) {
@@ -39,7 +39,8 @@ func testLocate(t *testing.T) {
 		{"from within a page", short, 70_000, 0, short.Length},
 		{"up to a hole", long, 0, 0, 3 * mib},
 		{"the hole", long, 3 * mib, 0, 0},
-		{"across blocks to the end", long, 5*mib + 1, 5 * mib, long.Length - 5*mib},
+		{"a whole block", long, 5*mib + 1, 4 * mib, 4 * mib},
+		{"the last block", long, 9 * mib, 8 * mib, long.Length - 8*mib},
 		{"the end", long, long.Length, 0, 0},
 		{"before the beginning", long, -1, 0, 0},
 		{"different block size", ref(1, short.Length, 8*mib), 0, 0, 0},

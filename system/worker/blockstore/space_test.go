@@ -297,7 +297,7 @@ func testReadingEndsReadaheadProtection(t *testing.T) {
 	s := open(t, newNode(vfs.NewMem()), c)
 	for i := range 8 {
 		r := ref(dfs.InodeID(1+i), 4*mib, mib)
-		s.ProtectReadahead(r, r.Length)
+		s.ProtectReadahead(r, r.Length, 0)
 		fill(t, s, r, 0, r.Length)
 		s.AddReadVolume(r, 0, r.Length)
 	}

@@ -44,9 +44,7 @@ type batchKey struct {
 	address string // of the worker
 	mount   dfs.MountID
 
-	// These are for reads of small files.
-	readType dfs.ReadType
-	locate   bool
+	readType dfs.ReadType // for reads of small files
 }
 
 // batchQueue holds the unsent requests for one batchKey.

@@ -14,11 +14,11 @@ import (
 
 // Limits for caching a file.
 const (
-	cachedAtOnce = 8               // concurrent blocks per file
+	cachedAtOnce = 64              // blocks per file that wait for the workers' schedulers
 	maxSources   = 3               // holders from which a worker may copy a block
 	cacheBase    = 2 * time.Minute // base timeout for one block
 	// cacheBytesPerSecond is the slowest expected fetch rate. The time to fetch the data at this
-	// rate is added to cacheBase.
+	// rate, and all that the client has asked for before, is added to cacheBase.
 	cacheBytesPerSecond = 1 << 20
 )
 
@@ -209,7 +209,8 @@ func (t *content) prefetchRange(ctx context.Context, w *Worker, offset, length i
 	}
 
 	if err == errRetryUnbatched {
-		bounded, cancel := core.Host.WithTimeout(ctx, cacheBase+cachingTime(length))
+		defer core.loadingBytes.Add(-length)
+		bounded, cancel := core.Host.WithTimeout(ctx, cacheBase+cachingTime(core.loadingBytes.Add(length)))
 		defer cancel()
 		var results []*pb.PrefetchResult
 		results, err = callPrefetch(bounded, stub, pb.PrefetchReason_PREFETCH_LOAD, request)

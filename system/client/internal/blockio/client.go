@@ -2,7 +2,7 @@
 //
 // A File reads one version of a file, and the type content tracks where that version's blocks are.
 // Cached small files have a cheaper way (smallfiles.go).
-// A File prefers a short-circuit read from a worker on this machine. Otherwise a rangeReader
+// A File prefers a short-circuit read from a place that a worker has named. Otherwise a rangeReader
 // streams the data from the workers that may have the block, trying them in the order in which
 // package placement ranks them. It verifies each chunk, and after a failure continues at the same
 // offset on the next worker. Package readahead decides how far ahead of a read to stream, and the
@@ -21,6 +21,7 @@ package blockio
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/client/internal/prefetch"
@@ -55,6 +56,7 @@ type engine struct {
 	rereads        rereadReporter
 	abandonRetries *host.Semaphore
 	cacheFills     *host.Semaphore
+	loadingBytes   atomic.Int64 // that workers have been asked to cache
 }
 
 // New returns the first Client of view's connection; use As for further ones. If transport is not
@@ -63,7 +65,7 @@ func New(view *session.View, transport *Client) *Client {
 	conn := view.Conn
 	e := &engine{
 		Conn: conn, shortCircuit: newShortCircuit(conn),
-		prefetches: newBatcher(conn, cacheBase, callLoad), replay: host.NewSemaphore(conn.Host, maxReplayBytes),
+		prefetches: newBatcher(conn, cacheBase, callLoad), replay: host.NewSemaphore(conn.Host, replayBytes(conn.Host)),
 		relays:         newRelayTable(conn.Host, conn.Config.Machine, conn.Config.Zone),
 		abandonRetries: host.NewSemaphore(conn.Host, maxAbandonRetries),
 		cacheFills:     host.NewSemaphore(conn.Host, maxCacheFills),
@@ -137,7 +139,7 @@ type Options struct {
 	ReadType    dfs.ReadType
 	ThisVersion bool
 	Verified    *VerifiedSet
-	ForKernel   bool // the reads are a kernel's, and ReadSmallFile has just failed
+	ForKernel   bool // the reads are a kernel's
 
 	WriteType                                         dfs.WriteType
 	BlockSize                                         int64

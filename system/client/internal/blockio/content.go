@@ -36,21 +36,20 @@ type content struct {
 	verified *VerifiedSet // may be nil
 
 	fromRootBytes   atomic.Int64              // streamed sequentially, and not by a relay, since the last referral
-	localCopyMissed atomic.Pointer[time.Time] // when openLocalCopy last found nothing
-	rootMissed      atomic.Bool               // a short-circuit read from a root on this machine has failed
+	localCopyMissed atomic.Pointer[time.Time] // when findLocalCopy last found nothing
+	places          placeTable
 
 	mu  sync.Mutex
 	ref *pb.FileRef // never modified, but replaced when the file becomes persisted
 	// holders caches the workers that have each block of an unpersisted file. It has about
 	// maxKnownBlocks entries at most.
 	holders map[uint32][]dfs.WorkerID
-	part    *localExtent // the last extent opened for short-circuit reads, or nil
-	closed  bool         // close was called
 }
 
 func newContent(c *Client, status *dfs.FileStatus) *content {
 	return &content{
 		c: c, status: status, ref: RefOf(status), holders: make(map[uint32][]dfs.WorkerID),
+		places: placeTable{sc: c.core.shortCircuit},
 	}
 }
 

@@ -133,7 +133,7 @@ func (f *File) reopen(ctx context.Context, stale *content, cause error) bool {
 		return false
 	}
 
-	stale.close()
+	stale.places.close()
 	f.content = newContent(f.c, now)
 	return true
 }
@@ -151,6 +151,6 @@ func (f *File) Close() error {
 	defer f.readMu.Unlock()
 
 	f.streams.close()
-	f.current().close()
+	f.current().places.close()
 	return nil
 }

@@ -173,7 +173,7 @@ func (r *localReporter) forgetEvicted(files []*pb.LocalFileReads, evicted []uint
 
 // noteLocalRead accounts for a successful short-circuit read from the worker at address.
 func (c *Client) noteLocalRead(address string, s *dfs.FileStatus, readType dfs.ReadType, offset, length int64) {
-	c.noteRead(s, readType, length, true)
+	c.noteRead(s, readType, length, true, 0)
 	c.core.localReads.add(address, s, readType, offset, length)
 	c.core.Counters.BytesRead.Add(length)
 	c.core.Counters.BytesFromCache.Add(length)

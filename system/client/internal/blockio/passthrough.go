@@ -61,22 +61,22 @@ func (c *VerifiedSet) identify(h host.Host, address, path string, file host.Read
 }
 
 // add records that the chunks that overlap the given range were verified.
-func (c *VerifiedSet) add(part *localExtent, offset, n int64) {
-	if c == nil || part.identity == (cacheFile{}) {
+func (c *VerifiedSet) add(file cacheFile, chunkBytes, offset, n int64) {
+	if c == nil || file == (cacheFile{}) {
 		return
 	}
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.file != part.identity {
-		chunks := (part.identity.length + part.chunkBytes - 1) / part.chunkBytes
-		c.file = part.identity
+	if c.file != file {
+		chunks := (file.length + chunkBytes - 1) / chunkBytes
+		c.file = file
 		c.left = chunks
 		c.seen = make([]uint64, (chunks+63)/64)
 	}
 
-	for i := offset / part.chunkBytes; c.left > 0 && i*part.chunkBytes < min(offset+n, c.file.length); i++ {
+	for i := offset / chunkBytes; c.left > 0 && i*chunkBytes < min(offset+n, c.file.length); i++ {
 		if c.seen[i/64]&(1<<(i%64)) == 0 {
 			c.seen[i/64] |= 1 << (i % 64)
 			c.left--

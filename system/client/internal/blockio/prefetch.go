@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/forebay/forebay/system/client/internal/prefetch"
 	"github.com/forebay/forebay/system/client/internal/session"
@@ -16,25 +17,41 @@ import (
 )
 
 // noteRead shows a read to the client's prefetcher.
-func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, length int64, cached bool) {
+func (c *Client) noteRead(s *dfs.FileStatus, readType dfs.ReadType, length int64, cached bool, waited time.Duration) {
 	if readType != dfs.ReadNoCache && s.Persist == dfs.Persisted {
-		c.core.prefetcher.Read(prefetchCluster{c}, s, length, cached)
+		c.core.prefetcher.Read(prefetchCluster{c}, s, length, cached, waited)
 	}
 }
 
 // prefetchCluster implements prefetch.Cluster and readahead.Cluster.
 type prefetchCluster struct{ c *Client }
 
-func (p prefetchCluster) Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64) (int64, error) {
+func (p prefetchCluster) Prefetch(
+	ctx context.Context, file *dfs.FileStatus, offset, length, aheadBytes int64,
+) (int64, error) {
+	r := &pb.PrefetchRange{Offset: offset, Length: length, AheadBytes: aheadBytes}
+	return p.prefetchOne(ctx, file, pb.PrefetchReason_PREFETCH_READAHEAD, r)
+}
+
+func (p prefetchCluster) PrefetchRange(ctx context.Context, file *dfs.FileStatus, offset, length int64) error {
+	r := &pb.PrefetchRange{Offset: offset, Length: length}
+	_, err := p.prefetchOne(ctx, file, pb.PrefetchReason_PREFETCH_SPECULATIVE, r)
+	return err
+}
+
+// prefetchOne fills in r.File, and sends r to the worker of its block.
+func (p prefetchCluster) prefetchOne(
+	ctx context.Context, file *dfs.FileStatus, why pb.PrefetchReason, r *pb.PrefetchRange,
+) (fetched int64, err error) {
 	t := newContent(p.c, file)
-	index, _ := t.blockAt(offset)
+	index, _ := t.blockAt(r.Offset)
 	workers, err := t.candidates(ctx, index)
 	if err != nil {
 		return 0, err
 	}
 
-	results, err := p.call(ctx, workers[0].Address, pb.PrefetchReason_PREFETCH_READAHEAD,
-		&pb.PrefetchRange{File: t.fileRef(), Offset: offset, Length: length})
+	r.File = t.fileRef()
+	results, err := p.call(ctx, workers[0].Address, why, r)
 	if err != nil {
 		return 0, err
 	}
@@ -91,7 +108,7 @@ func (p prefetchCluster) call(
 }
 
 func (p prefetchCluster) Children(
-	ctx context.Context, dir dfs.Path, startAfter string, pageEntries int32,
+	ctx context.Context, dir dfs.Path, startAfter string, resumes bool, pageEntries int32,
 ) iter.Seq2[*dfs.FileStatus, error] {
 	// In a large cluster, the leader would call a different worker for each entry. Prefetching a
 	// cached file costs one such call too, and spares the leader.
@@ -99,7 +116,7 @@ func (p prefetchCluster) Children(
 	small := live == nil || len(live.Workers()) <= placement.SmallCluster
 	locate := small && !p.c.InSnapshot(dir)
 	return p.c.List(ctx, dir, Options{
-		StatOptions: session.StatOptions{Locations: locate, Bulk: true}, StartAfter: startAfter, Resumed: true,
+		StatOptions: session.StatOptions{Locations: locate, Bulk: true}, StartAfter: startAfter, Resumed: resumes,
 		PageEntries: pageEntries,
 	})
 }

@@ -159,14 +159,17 @@ func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*
 	}
 
 	open := make(map[target]*rangeBatch)
+	missed := map[uint32]bool{} // the blocks for which a worker has named no place
 	for _, p := range pieces {
 		replicas := t.stripeWorkers(ctx, p.offset)
 		if len(replicas) == 0 {
 			break
 		}
 
-		for n := 1; n > 0; p.advance(n) {
-			n = t.readLocal(ctx, readType, p.buf, p.offset)
+		t.readPieceLocally(ctx, readType, p)
+		if block, _ := t.blockAt(p.offset); !p.done() && !missed[block] {
+			missed[block] = !t.askForPlace(ctx, replicas[0], readType, p.offset)
+			t.readPieceLocally(ctx, readType, p)
 		}
 
 		if p.done() {
@@ -184,6 +187,13 @@ func (t *content) batches(ctx context.Context, readType dfs.ReadType, pieces []*
 		e.pieces = append(e.pieces, p)
 	}
 	return all
+}
+
+// readPieceLocally reads as much of p as is at known places.
+func (t *content) readPieceLocally(ctx context.Context, readType dfs.ReadType, p *piece) {
+	for n := 1; n > 0; p.advance(n) {
+		n = t.readLocal(ctx, readType, p.buf, p.offset)
+	}
 }
 
 // fetch executes one batch. A worker responds in request order and never puts two ranges in one

@@ -7,6 +7,8 @@ import (
 	"io"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -46,7 +48,12 @@ func (t *content) openRange(ctx context.Context, w *Worker, request *pb.ReadRequ
 	}
 
 	inner, cancel := c.Host.WithCancel(ctx)
-	stream, err := stub.Read(inner, request, rpc.PageCodec())
+	options := []grpc.CallOption{rpc.PageCodec()}
+	if request.Length >= dfs.PageSizeBytes {
+		options = append(options, host.BulkData{})
+	}
+
+	stream, err := stub.Read(inner, request, options...)
 	if err != nil {
 		cancel()
 		return nil, rpc.FromStatus(err)
@@ -102,7 +109,7 @@ func (s *rangeStream) copyTo(p []byte) (n int) {
 
 // receive receives the next chunk and verifies its offset, length and checksum. It returns
 // Unavailable if the worker stalled or ended early, Unknown for unrequested bytes, Corrupted
-// for a checksum mismatch, and errReferred. After an error the stream can only be closed.
+// for a checksum mismatch, errReferred and errPlaced. After an error the stream can only be closed.
 func (s *rangeStream) receive() error {
 	began := s.c.Host.Now()
 
@@ -142,6 +149,11 @@ func (s *rangeStream) receive() error {
 		s.c.workers.clearSuspicion(s.worker.Address)
 	}
 
+	if s.page.Place != nil && (s.request.PlaceFiles || s.request.PlaceRecords) {
+		s.content.acceptPlace(s.stream.Context(), s.worker, dfs.ReadType(s.request.ReadType), s.page.ReadResponse)
+		return errPlaced
+	}
+
 	s.content.acceptRelay(s.page.Relay, s.next)
 	if s.page.Relay != nil && length == 0 {
 		return errReferred
@@ -150,13 +162,14 @@ func (s *rangeStream) receive() error {
 		s.content.fromRootBytes.Add(length)
 	}
 
+	waited := s.c.Host.Now().Sub(began)
 	s.c.Counters.BytesRead.Add(length)
 	if s.page.Cached {
 		s.c.Counters.BytesFromCache.Add(length)
-		s.observeWait(s.c.Host.Now().Sub(began))
+		s.observeWait(waited)
 	}
 
-	s.content.c.noteRead(s.content.status, dfs.ReadType(s.request.ReadType), length, s.page.Cached)
+	s.content.c.noteRead(s.content.status, dfs.ReadType(s.request.ReadType), length, s.page.Cached, waited)
 	s.rest = s.pieces
 	s.next += length
 	return nil
@@ -188,7 +201,7 @@ func (s *rangeStream) close() {
 // may have the block, it backs off and starts another round.
 //
 // It gives up on a permanent error, when the context ends, or after Config.Timeout without
-// progress. It is not safe for concurrent use.
+// progress. With readHints.wantsPlace, it may end with errPlaced. It is not safe for concurrent use.
 type rangeReader struct {
 	ctx      context.Context
 	content  *content
@@ -251,6 +264,8 @@ func (r *rangeReader) peek() ([]byte, error) {
 		}
 
 		switch w := r.stream.worker; {
+		case err == errPlaced:
+			return nil, err
 		case err == errReferred && !r.direct:
 			r.referred(w)
 		case r.stream.request.Relayed && r.ctx.Err() == nil:
@@ -314,7 +329,7 @@ func (r *rangeReader) open() error {
 
 		w := r.candidates[0]
 		r.candidates = r.candidates[1:]
-		stream, err := r.content.openRange(r.ctx, w, r.request())
+		stream, err := r.content.openRange(r.ctx, w, r.request(w))
 		if err == nil {
 			r.stream = stream
 		} else if err := r.failed(w, err); err != nil {
@@ -331,7 +346,7 @@ func (r *rangeReader) openRelay() {
 		return
 	}
 
-	q := r.request()
+	q := r.request(w)
 	q.Relayed = true
 	stream, err := r.content.openRange(r.ctx, w, q)
 	if err == nil {
@@ -361,11 +376,15 @@ func (r *rangeReader) leaveRelay(relay *Worker, err error) {
 	r.direct = !core.relayFailed(relay, err) || stalled || r.relayFailures >= maxRelayAttempts
 }
 
-// request returns the request for the rest of the range.
-func (r *rangeReader) request() *pb.ReadRequest {
+// request returns the request to w for the rest of the range.
+func (r *rangeReader) request(w *Worker) *pb.ReadRequest {
 	q := &pb.ReadRequest{
 		File: r.content.fileRef(), Offset: r.next, Length: r.end - r.next, ReadType: pb.ReadType(r.readType),
 		NoFooter: r.hints.noFooter, FromKernel: r.hints.fromKernel,
+	}
+	if core := r.content.c.core; r.hints.wantsPlace {
+		q.PlaceFiles = core.mayReadLocally(w.Address, false)
+		q.PlaceRecords = isSmallPersisted(r.content.status) && core.mayReadLocally(w.Address, true)
 	}
 	if !r.direct && mayBroadcast(r.content.status, r.readType) {
 		q.Reader = r.content.c.core.relays.describe()
@@ -440,4 +459,4 @@ func (r *rangeReader) failed(w *Worker, err error) error {
 }
 
 // readHints are the fields of a ReadRequest that describe its reader.
-type readHints struct{ noFooter, fromKernel bool }
+type readHints struct{ noFooter, fromKernel, wantsPlace bool }

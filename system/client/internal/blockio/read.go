@@ -58,13 +58,17 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 	t := r.content
 	streams := r.f.streams
 	readType := r.f.o.ReadType
-	for r.own == nil || r.own.next == r.own.end {
+	askedForPlace := false
+	for {
+		if r.own != nil && r.own.next < r.own.end {
+			if n, cached, err := r.own.read(p); err != errPlaced {
+				return n, cached, err
+			}
+		}
+
 		r.close()
 		if n, cached, err := streams.read(r.ctx, t, p, r.offset); n > 0 || err != nil {
 			return n, cached, err
-		}
-		if !r.f.o.ForKernel && t.c.readSmall(r.ctx, smallRead{t.status, readType, p, r.offset}, false) {
-			return len(p), true, nil
 		}
 		if n := t.readLocal(r.ctx, readType, p, r.offset); n > 0 {
 			return n, true, nil
@@ -72,6 +76,8 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 
 		ahead := t.newRangeReader(streams.ctx, r.offset, r.advice.StreamEnd, readType)
 		ahead.hints = readHints{noFooter: !r.advice.AfterFooter, fromKernel: r.f.o.ForKernel}
+		ahead.hints.wantsPlace = !askedForPlace // Otherwise the place was of no use.
+		askedForPlace = true
 		if t.c.core.Config.DisablePrefetch {
 			ahead.hints.fromKernel = false
 		}
@@ -85,7 +91,6 @@ func (r *fileRead) fromBestSource(p []byte) (n int, cached bool, err error) {
 			r.own.hints = ahead.hints
 		}
 	}
-	return r.own.read(p)
 }
 
 // fill reads until p is full or an error occurs.

@@ -140,7 +140,7 @@ func (c *Client) acceptFile(s *dfs.FileStatus, readType dfs.ReadType, got *pb.Fi
 	if got.Cached {
 		c.core.Counters.BytesFromCache.Add(s.Length)
 	}
-	c.noteRead(s, readType, s.Length, got.Cached)
+	c.noteRead(s, readType, s.Length, got.Cached, 0)
 	return true
 }
 

@@ -1,9 +1,8 @@
 package blockio
 
 import (
-	"errors"
-	"io/fs"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -18,7 +17,6 @@ const (
 	// location itself takes about 30 bytes.
 	recordShareBytes = 128
 	maxSegments      = 1 << 16
-	maxAvoided       = 1 << 14
 	// segmentValidity is how long a segment is read without a call after the worker has last
 	// returned a record in it. It stops reads from a tier that the worker no longer uses.
 	segmentValidity = 10 * time.Second
@@ -28,11 +26,6 @@ const (
 	// because so many cost about as much as a call.
 	minLocated     = 8
 	recordsPerCall = 128
-
-	// After a segment could not be read, its worker is asked for data instead for this long. A
-	// container may have the segments of a worker that seems to be on another machine.
-	inaccessibleRetry = 10 * time.Second
-	otherMachineRetry = 10 * time.Minute
 )
 
 // recordCache holds the locations of packed files, so that later epochs read them without a call.
@@ -44,9 +37,8 @@ type recordCache struct {
 	mu       sync.Mutex
 	records  flow.RecentMap[uint64, storedLocation] // holds no pointers, to spare the collector
 	segments flow.RecentMap[uint32, *segment]
-	numbers  flow.RecentMap[segmentName, uint32]
+	numbers  flow.RecentMap[cachePath, uint32]
 	lastID   uint32
-	avoided  flow.RecentMap[string, avoidance] // by the worker's address
 }
 
 type storedLocation struct {
@@ -54,16 +46,13 @@ type storedLocation struct {
 	offset  uint32
 }
 
-type segmentName struct {
-	address string // of the worker
-	path    string
-}
-
 // segment is what the records of one segment have in common.
 type segment struct {
-	segmentName
-	disk host.SharedDisk
-	id   uint32
+	cachePath
+	disk   host.SharedDisk
+	id     uint32
+	worker *Worker
+	proven atomic.Bool // a read from it has succeeded
 
 	// recordCache.mu guards these fields.
 	confirmed time.Time
@@ -81,35 +70,31 @@ type recordLocation struct {
 	offset  int64
 }
 
-type avoidance struct {
-	since  time.Time
-	length time.Duration
-}
-
 func (c *recordCache) init(disk host.SharedDisk, metadataBytes int64) {
 	c.disk = disk
 	c.records.Limit = int(metadataBytes / recordShareBytes)
 	c.segments.Limit = maxSegments
 	c.numbers.Limit = maxSegments
-	c.avoided.Limit = maxAvoided
 }
 
 // put stores the location of a file, which a worker has returned at time now. It reports whether
 // the caller should locate the segment's other records.
 func (c *recordCache) put(
-	file *dfs.FileStatus, name segmentName, offset int64, now time.Time,
-) (_ recordLocation, wantsNeighbors bool) {
+	file *dfs.FileStatus, w *Worker, path string, offset int64, now time.Time,
+) (_ *segment, wantsNeighbors bool) {
+	name := cachePath{w.Address, path}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
 	s := c.segments.Get(c.numbers.Get(name))
 	if s == nil {
 		c.lastID++
-		s = &segment{segmentName: name, disk: c.disk, id: c.lastID}
+		s = &segment{cachePath: name, disk: c.disk, id: c.lastID, worker: w}
 	}
 
 	s.confirmed = now
-	c.numbers.Put(s.segmentName, s.id)
+	c.numbers.Put(s.cachePath, s.id)
 	c.segments.Put(s.id, s)
 
 	key := packed.Key(file.File(), file.Pinned)
@@ -119,7 +104,7 @@ func (c *recordCache) put(
 		s.credit++
 		wantsNeighbors = s.credit == minLocated
 	}
-	return recordLocation{s, offset}, wantsNeighbors
+	return s, wantsNeighbors
 }
 
 // putNeighbors stores the locations of a segment's records.
@@ -148,24 +133,4 @@ func (c *recordCache) remove(file dfs.FileVersion) {
 	defer c.mu.Unlock()
 	c.records.Delete(packed.Key(file, false))
 	c.records.Delete(packed.Key(file, true))
-}
-
-// mayOpen reports whether this process may be able to open the segments of a worker.
-func (c *recordCache) mayOpen(address string, now time.Time) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	a := c.avoided.Get(address)
-	return now.Sub(a.since).Abs() >= a.length
-}
-
-// avoid makes mayOpen return false for a time.
-func (c *recordCache) avoid(address string, now time.Time, length time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.avoided.Put(address, avoidance{now, length})
-}
-
-// isInaccessible reports whether an open has failed as it does for another user or in a container.
-func isInaccessible(err error) bool {
-	return errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist)
 }

@@ -171,6 +171,7 @@ func (t *content) acceptRelay(relay *pb.Relay, offset int64) {
 		return
 	}
 
+	w.Machine = t.c.core.Config.Machine
 	t.c.core.relays.add(w, page, block, file)
 	if from := max(offset-t.fromRootBytes.Swap(0), block.start); from < page.start {
 		t.completeLocalCopy(w, from, page.start)
@@ -219,33 +220,37 @@ func (c *engine) relayFailed(relay *Worker, err error) (tryAnother bool) {
 	return false
 }
 
-// openLocalCopy opens the extra copy that the worker on this machine may have of the data at
-// offset. It returns nil if there is none.
-func (t *content) openLocalCopy(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
+// findLocalCopy asks for the extra copy that the worker on this machine may have of the data at
+// offset, unless that is the block's root. It reports whether the place is now known.
+func (t *content) findLocalCopy(ctx context.Context, readType dfs.ReadType, offset int64) bool {
 	core := t.c.core
-	worthAsking := t.status.Length >= minLocalCopyBytes ||
-		(!isSmallPersisted(t.status) && t.relayFor(readType, offset, false) != nil)
-	if !worthAsking || !mayBroadcast(t.status, readType) {
-		return nil
+	if t.status.Length < minLocalCopyBytes || !mayBroadcast(t.status, readType) {
+		return false
 	}
 
 	began := core.Host.Now()
 	if missed := t.localCopyMissed.Load(); missed != nil && began.Sub(*missed).Abs() < localCopyRetry {
-		return nil
+		return false
+	}
+
+	index, _ := t.blockAt(offset)
+	candidates, err := t.candidates(ctx, index)
+	if err != nil || candidates[0].Machine == core.Config.Machine {
+		return false
 	}
 
 	live, _ := core.workers.cached()
 	w := live.OnMachine(core.Config.Machine, t.status.File())
 	if w == nil || core.relays.hasFailed(w.Address) {
-		return nil
+		return false
 	}
 
-	part := t.openExtent(ctx, w.Address, readType, offset)
-	if part == nil {
+	found := t.askForPlace(ctx, w, readType, offset)
+	if !found {
 		t.localCopyMissed.Store(new(core.Host.Now()))
 	}
 	if core.Host.Now().Sub(began) >= localTimeout {
 		core.relays.fail(w.Address)
 	}
-	return part
+	return found
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"hash/crc32"
+	"io"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -18,63 +19,58 @@ import (
 
 // This file implements short-circuit reads, which read a co-located worker's cache files directly.
 //
-// The worker returns a path and checksums, and does not pin the data. Every chunk is verified, so
-// data that was evicted, moved or damaged causes a fallback to streaming and never a wrong result.
-// A client that cannot open the path gets a descriptor from the worker. Packed files are read
-// otherwise; see smallfiles.go.
+// A read whose place is unknown goes to the worker like any other. The worker fetches and sends what
+// it lacks, but for cached data it answers with the place: a path and checksums (places.go), or a
+// record in a segment (records.go). It does not pin the data. Every chunk is verified, so data that
+// was evicted, moved or damaged causes a fallback to streaming and never a wrong result. A client
+// that cannot open the path gets a descriptor from the worker.
 
 // Limits for short-circuit reads.
 const (
 	localTimeout  = 2 * time.Second // the timeout of OpenLocal and UpdateBackingFile calls
 	maxLocalChunk = 1 << 20         // the largest accepted checksum chunk
+	// localDescriptorShare is the part of the process's descriptors for cache files.
+	localDescriptorShare = 8
 )
 
-// maxLocalExtents limits the cache files that a client keeps open.
-var maxLocalExtents = host.NewLimit("blockio.maxLocalExtents", 1024, 1)
+// errPlaced ends a stream whose worker has named a place instead of sending data.
+var errPlaced = errors.New("the worker has named a place")
 
 // shortCircuit is a client's state for short-circuit reads.
 type shortCircuit struct {
 	disk    host.SharedDisk           // nil if short-circuit reads are disabled
-	open    atomic.Int64              // the number of open cache files, at most maxLocalExtents
+	open    atomic.Int64              // the number of open cache files
+	maxOpen int64                     // from which no more places in cache files are asked for
 	stalled atomic.Pointer[time.Time] // when descriptor passing last timed out
 
-	callBackoff[localSource] // of OpenLocal calls, which are useful if they lead to a readable file
-
-	records recordCache
-}
-
-// localSource is either the small files or the other files of one worker. They are tracked
-// separately, because small files are usually packed, and then have no cache file of their own.
-type localSource struct {
-	address string
-	small   bool
+	unreachable unreachableDisks
+	records     recordCache
 }
 
 // newShortCircuit enables short-circuit reads unless they are disabled or the host has no shared
 // disk.
 func newShortCircuit(conn *session.Conn) *shortCircuit {
-	n := &shortCircuit{}
+	n := &shortCircuit{maxOpen: host.Descriptors(conn.Host) / localDescriptorShare}
 	if !conn.Config.DisableShortCircuit {
 		n.disk, _ = conn.Host.(host.SharedDisk)
 	}
+
 	n.records.init(n.disk, conn.Config.MetadataCacheBytes)
 	return n
 }
 
-// localExtent is a range of a file version in an open local cache file.
+// localExtent is a range of a file version in a local cache file. It is immutable.
 type localExtent struct {
-	users   int  // reads in progress; guarded by content.mu
-	retired bool // the last user must close the file; guarded by content.mu
-
-	file host.ReadOnlyFile
-	// until is when to repeat the OpenLocal call. The worker does not see short-circuit reads, and
-	// would otherwise consider the file unused.
-	until      time.Time
-	address    string // the address of the worker
+	in         cachePath
 	from, to   int64
 	chunkBytes int64
 	checksums  []uint32 // one per chunk
-	identity   cacheFile
+	// until is when to ask for the place again, which shows the worker that the block is in use.
+	until time.Time
+}
+
+func (l *localExtent) overlaps(other *localExtent) bool {
+	return l.from < other.to && other.from < l.to
 }
 
 // plausible reports whether an extent's offset, length and checksums are consistent.
@@ -83,204 +79,103 @@ func plausible(e *pb.OpenLocalResponse) bool {
 		int64(len(e.Checksums)) == (e.Length+e.ChunkBytes-1)/e.ChunkBytes
 }
 
-// readLocal reads a prefix of p by a short-circuit read. It returns 0 if the caller must use a
-// stream instead, which includes the case that ctx has ended.
+// readLocal reads a prefix of p from a place that is known, or from an extra copy on this machine. It
+// returns 0 if the caller must ask a worker instead, which includes the case that ctx has ended.
 func (t *content) readLocal(ctx context.Context, readType dfs.ReadType, p []byte, offset int64) int {
-	if t.c.core.shortCircuit.disk == nil || ctx.Err() != nil {
-		return 0
-	}
-
 	p = p[:min(int64(len(p)), max(t.status.Length-offset, 0))]
-	if len(p) == 0 {
+	if t.c.core.shortCircuit.disk == nil || ctx.Err() != nil || len(p) == 0 {
 		return 0
 	}
 
-	part := t.acquireExtent(offset)
-	if part == nil {
-		part = t.lookUpLocal(ctx, readType, offset)
-		if part == nil {
-			return 0
-		}
+	if t.c.readRecord(smallRead{t.status, readType, p, offset}) {
+		return len(p)
 	}
 
-	n, err := part.read(p, offset)
-	t.releaseExtent(part, err != nil)
-	if err != nil {
-		t.localCopyMissed.Store(new(t.c.core.Host.Now()))
-		t.rootMissed.Store(true)
-		t.c.core.shortCircuit.record(localSource{part.address, isSmallPersisted(t.status)}, false)
-		return 0
+	n := t.readExtent(readType, p, offset)
+	if n == 0 && t.findLocalCopy(ctx, readType, offset) {
+		n = t.readExtent(readType, p, offset)
 	}
-
-	t.c.noteLocalRead(part.address, t.status, readType, offset, int64(n))
-	t.verified.add(part, offset, int64(n))
 	return n
 }
 
-// acquireExtent returns the current extent if it contains offset, or nil. The caller must call
-// releaseExtent.
-func (t *content) acquireExtent(offset int64) *localExtent {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.part != nil && t.part.from <= offset && offset < t.part.to && t.c.core.Host.Now().Before(t.part.until) {
-		t.part.users++
-		return t.part
-	}
-	return nil
-}
-
-// releaseExtent ends a use of part. If useless is set, because a read from part has failed, the
-// extent is also discarded.
-func (t *content) releaseExtent(part *localExtent, useless bool) {
-	t.mu.Lock()
-	part.users--
-	if useless && t.part == part {
-		t.part, part.retired = nil, true
-	}
-	last := part.retired && part.users == 0
-	t.mu.Unlock()
-	if last {
-		t.closeExtent(part)
-	}
-}
-
-// setExtent replaces the current extent with part. The caller holds a reference to part afterwards,
-// and must call releaseExtent.
-func (t *content) setExtent(part *localExtent) {
-	t.mu.Lock()
-	part.users = 1
-	before := t.part
-
-	if t.closed {
-		part.retired = true
-	} else {
-		t.part = part
+// readExtent reads a prefix of p from a known extent, or returns 0.
+func (t *content) readExtent(readType dfs.ReadType, p []byte, offset int64) int {
+	core := t.c.core
+	block, _ := t.blockAt(offset)
+	extent, file := t.places.acquire(block, offset, core.Host.Now())
+	if extent == nil {
+		return 0
 	}
 
-	last := before != nil && before.users == 0
-	if before != nil {
-		before.retired = true
+	n, err := extent.read(file, p, offset)
+	if proven := t.places.release(block, extent, file, err != nil); !proven {
+		core.noteFirstUse(file.worker, false, err)
 	}
-	t.mu.Unlock()
-
-	if last {
-		t.closeExtent(before)
-	}
-}
-
-// close releases the current extent once its last reader is done.
-func (t *content) close() {
-	t.mu.Lock()
-	part := t.part
-	t.part, t.closed = nil, true
-	last := part != nil && part.users == 0
-	if part != nil {
-		part.retired = true
-	}
-	t.mu.Unlock()
-
-	if last {
-		t.closeExtent(part)
-	}
-}
-
-func (t *content) closeExtent(part *localExtent) {
-	_ = part.file.Close()
-	t.c.core.shortCircuit.open.Add(-1)
-}
-
-// lookUpLocal opens the cache file of the block at offset. It gets the file's location from the
-// block's root or from the worker on this machine. It returns nil on any failure. The caller then
-// streams the data, and the stream reports any real error.
-func (t *content) lookUpLocal(ctx context.Context, readType dfs.ReadType, offset int64) *localExtent {
-	sc := t.c.core.shortCircuit
-	index, _ := t.blockAt(offset)
-	candidates, err := t.candidates(ctx, index)
 	if err != nil {
-		return nil
+		t.localCopyMissed.Store(new(core.Host.Now()))
+		return 0
 	}
 
-	rootIsHere := candidates[0].Machine == t.c.core.Config.Machine
-	if !rootIsHere {
-		if part := t.openLocalCopy(ctx, readType, offset); part != nil {
-			return part
-		}
-	}
-
-	// A large file asks despite the misses of earlier reads, until it has missed itself.
-	// Passthrough needs every byte to be read locally.
-	insist := rootIsHere && t.status.Length >= minLocalCopyBytes && !t.rootMissed.Load()
-	source := localSource{candidates[0].Address, isSmallPersisted(t.status)}
-	if !insist && !sc.worthAsking(source) {
-		return nil
-	}
-
-	part := t.openExtent(ctx, source.address, readType, offset)
-	if part == nil && insist {
-		t.rootMissed.Store(true)
-	}
-	if part != nil || sc.open.Load() < int64(maxLocalExtents.On(t.c.Conn.Host)) {
-		sc.record(source, part != nil)
-	}
-	return part
+	t.c.noteLocalRead(extent.in.address, t.status, readType, offset, int64(n))
+	t.verified.add(file.identity, extent.chunkBytes, offset, int64(n))
+	return n
 }
 
-// openExtent makes what one worker has cached at offset the current extent, and returns it, or nil.
-func (t *content) openExtent(ctx context.Context, address string, readType dfs.ReadType, offset int64) *localExtent {
-	sc := t.c.core.shortCircuit
-	if sc.open.Add(1) > int64(maxLocalExtents.On(t.c.Conn.Host)) {
-		sc.open.Add(-1)
-		return nil
+// askForPlace asks a worker where it has cached the data at offset, without a fetch. It reports
+// whether the place is now known.
+func (t *content) askForPlace(ctx context.Context, w *Worker, readType dfs.ReadType, offset int64) bool {
+	if !t.c.core.mayReadLocally(w.Address, false) {
+		return false
 	}
 
-	part := t.openLocal(ctx, address, readType, offset)
-	if part == nil {
-		sc.open.Add(-1)
-		return nil
-	}
-
-	t.setExtent(part)
-	return part
-}
-
-// openLocal calls OpenLocal and opens the returned file. It returns nil on failure.
-func (t *content) openLocal(ctx context.Context, address string, readType dfs.ReadType, offset int64) *localExtent {
-	stub, err := t.c.DataClient(address)
+	stub, err := t.c.DataClient(w.Address)
 	if err != nil {
-		return nil
+		return false
 	}
 
-	inner, cancel := t.c.core.Host.WithTimeout(ctx, localTimeout)
+	ctx, cancel := t.c.core.Host.WithTimeout(ctx, localTimeout)
 	defer cancel()
-
-	extent, err := stub.OpenLocal(inner, &pb.OpenLocalRequest{
+	place, err := stub.OpenLocal(ctx, &pb.OpenLocalRequest{
 		File: t.fileRef(), Offset: offset, ReadType: pb.ReadType(readType),
 	})
-	if err != nil {
-		return nil
-	}
+	return err == nil && place.Path != "" && t.acceptExtent(w, place, offset)
+}
 
-	if extent.Path == "" || offset < extent.Offset || offset >= extent.Offset+extent.Length || !plausible(extent) {
-		return nil
-	}
-
-	h := t.c.core.Host
-	part := localExtent{
-		from: extent.Offset, to: extent.Offset + extent.Length, chunkBytes: extent.ChunkBytes,
-		checksums: extent.Checksums, until: h.Now().Add(access.Interval), address: address,
-	}
-
-	part.file, err = t.c.core.shortCircuit.disk.OpenFile(extent.Path)
-	if err == nil {
-		part.identity = t.verified.identify(h, address, extent.Path, part.file)
+// acceptPlace stores the place that a worker has named for the data at offset.
+func (t *content) acceptPlace(ctx context.Context, w *Worker, readType dfs.ReadType, r *pb.ReadResponse) {
+	if r.Place.Packed {
+		t.c.acceptRecord(ctx, w, t.status, readType, r.Place)
 	} else {
-		part.file, err = t.c.core.openWithToken(extent.Path, extent.DescriptorToken)
+		t.acceptExtent(w, r.Place, r.Offset)
+	}
+}
+
+// acceptExtent opens and stores a place in a cache file, and reports whether it did.
+func (t *content) acceptExtent(w *Worker, place *pb.OpenLocalResponse, offset int64) bool {
+	if offset < place.Offset || offset >= place.Offset+place.Length || !plausible(place) {
+		return false
 	}
 
-	if err != nil {
-		return nil
+	core := t.c.core
+	file := &localFile{worker: w}
+	var err error
+	file.ReadOnlyFile, err = core.shortCircuit.disk.OpenFile(place.Path)
+	if err == nil {
+		file.identity = t.verified.identify(core.Host, w.Address, place.Path, file.ReadOnlyFile)
+	} else if passed, tokenErr := core.openWithToken(place.Path, place.DescriptorToken); tokenErr == nil {
+		file.ReadOnlyFile = passed
+	} else {
+		core.noteFirstUse(w, false, err)
+		return false
 	}
-	return &part
+
+	core.shortCircuit.open.Add(1)
+	block, _ := t.blockAt(offset)
+	t.places.add(block, &localExtent{
+		in: cachePath{w.Address, place.Path}, from: place.Offset, to: place.Offset + place.Length,
+		chunkBytes: place.ChunkBytes, checksums: place.Checksums, until: core.Host.Now().Add(access.Interval),
+	}, file, maxExtents.On(core.Host))
+	return true
 }
 
 // openWithToken obtains a descriptor for a cache file over the worker's Unix socket. Any local
@@ -304,14 +199,14 @@ var chunks = sync.Pool{New: func() any { b := make([]byte, 64<<10); return &b }}
 
 // read reads a prefix of p at offset, which must be in the extent. Whole chunks are read directly
 // into p, and a partial chunk through a buffer.
-func (l *localExtent) read(p []byte, offset int64) (int, error) {
+func (l *localExtent) read(file io.ReaderAt, p []byte, offset int64) (int, error) {
 	n := min(int64(len(p)), l.to-offset)
 	start := offset - offset%l.chunkBytes
 	if offset+n < l.to {
 		n -= n % l.chunkBytes
 	}
 	if start == offset && n > 0 {
-		return int(n), l.readVerified(p[:n], offset)
+		return int(n), l.readVerified(file, p[:n], offset)
 	}
 
 	buf := chunks.Get().(*[]byte)
@@ -322,15 +217,15 @@ func (l *localExtent) read(p []byte, offset int64) (int, error) {
 	}
 
 	chunk := (*buf)[:min(l.chunkBytes, l.to-start)]
-	if err := l.readVerified(chunk, start); err != nil {
+	if err := l.readVerified(file, chunk, start); err != nil {
 		return 0, err
 	}
 	return copy(p, chunk[offset-start:]), nil
 }
 
 // readVerified fills p with whole chunks starting at offset, and verifies each.
-func (l *localExtent) readVerified(p []byte, offset int64) error {
-	if n, err := l.file.ReadAt(p, offset); n < len(p) {
+func (l *localExtent) readVerified(file io.ReaderAt, p []byte, offset int64) error {
+	if n, err := file.ReadAt(p, offset); n < len(p) {
 		return errors.Join(errChanged, err)
 	}
 

@@ -12,12 +12,20 @@ import (
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/host"
-	"github.com/forebay/forebay/system/testenv"
 )
+
+type testExtent struct {
+	*localExtent
+	file vfs.File
+}
+
+func (e testExtent) read(p []byte, offset int64) (int, error) {
+	return e.localExtent.read(e.file, p, offset)
+}
 
 // newTestExtent creates a file of n bytes, and returns an extent that starts at from, and the
 // file's content.
-func newTestExtent(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, []byte) {
+func newTestExtent(t *testing.T, fs vfs.FS, from, n, chunk int) (testExtent, []byte) {
 	t.Helper()
 	all := make([]byte, n)
 	for i := range all {
@@ -39,7 +47,7 @@ func newTestExtent(t *testing.T, fs vfs.FS, from, n, chunk int) (*localExtent, [
 	}
 	t.Cleanup(func() { _ = f.Close() })
 
-	part := &localExtent{file: f, from: int64(from), to: int64(n), chunkBytes: int64(chunk)}
+	part := testExtent{&localExtent{from: int64(from), to: int64(n), chunkBytes: int64(chunk)}, f}
 	for at := from; at < n; at += chunk {
 		part.checksums = append(part.checksums, crc32.Checksum(all[at:min(at+chunk, n)], castagnoli))
 	}
@@ -130,40 +138,56 @@ func TestStalledFDServer(t *testing.T) {
 	}
 }
 
-// TestLookupBackoff checks that OpenLocal calls that yield no local file become exponentially rarer
-// but never stop, and that one successful call resets the backoff.
-func TestLookupBackoff(t *testing.T) { testenv.Virtual(t, testLookupBackoff) }
+// TestUselessPlacesAreNotRequested checks for how long, and for which files, a worker is asked for
+// data instead of places.
+func TestUselessPlacesAreNotRequested(t *testing.T) {
+	for name, c := range map[string]struct {
+		machine        string
+		errs           []error
+		records, files time.Duration
+	}{
+		"another machine":            {"there", []error{errChanged}, otherMachineRetry, otherMachineRetry},
+		"another user":               {"here", []error{os.ErrPermission}, inaccessibleRetry, 0},
+		"an eviction":                {"here", []error{errChanged}, 0, 0},
+		"a removed file":             {"here", []error{nil, os.ErrNotExist}, 0, 0},
+		"an eviction in a container": {"there", []error{nil, errChanged}, 0, otherMachineRetry},
+	} {
+		h := &refusing{now: time.Unix(1e9, 0)}
+		conn := &session.Conn{Host: h, Config: session.Config{Machine: "here"}}
+		e := &engine{Conn: conn, shortCircuit: newShortCircuit(conn)}
+		for _, err := range c.errs {
+			e.noteFirstUse(&Worker{Address: "w", Machine: c.machine}, true, err)
+		}
 
-func testLookupBackoff(t *testing.T) {
-	disabled := &session.Conn{Host: host.NewReal(), Config: session.Config{DisableShortCircuit: true}}
-	if newShortCircuit(disabled).disk != nil {
-		t.Error("short-circuit reads are enabled despite the setting")
-	}
-
-	n := newShortCircuit(&session.Conn{Host: host.NewReal()})
-	if n.disk == nil {
-		t.Fatal("short-circuit reads are disabled, want enabled")
-	}
-
-	asked := 0
-	for range 5000 {
-		if n.worthAsking(localSource{address: "w"}) {
-			asked++
-			n.record(localSource{address: "w"}, false)
+		for waited := time.Duration(0); waited <= otherMachineRetry; waited += time.Second {
+			records, files := e.mayReadLocally("w", true), e.mayReadLocally("w", false)
+			if records != (waited >= c.records) || files != (waited >= c.files) || !e.mayReadLocally("other", true) {
+				t.Fatalf("%s: wrong after %v", name, waited)
+			}
+			h.now = h.now.Add(time.Second)
 		}
 	}
+}
 
+// TestSkippedCalls checks that useless calls become exponentially rarer but never stop, and that one
+// useful call resets the backoff.
+func TestSkippedCalls(t *testing.T) {
+	var n callBackoff[string]
+	asked := 0
+	for range 5000 {
+		if n.worthAsking("w") {
+			asked++
+			n.record("w", false)
+		}
+	}
 	if asked < 10 || asked > 16 {
 		t.Errorf("%d requests of 5000", asked)
 	}
 
-	for !n.worthAsking(localSource{address: "w"}) {
-	}
-
-	n.record(localSource{address: "w"}, true)
+	n.record("w", true)
 	for range 10 {
-		if !n.worthAsking(localSource{address: "w"}) || !n.worthAsking(localSource{address: "other"}) {
-			t.Fatal("lookups are still skipped after a successful one")
+		if !n.worthAsking("w") || !n.worthAsking("other") {
+			t.Fatal("calls are still skipped after a useful one")
 		}
 	}
 }

@@ -85,7 +85,9 @@ func (c *streamCache) add(ctx context.Context, r *rangeReader, needed int64) (en
 	}
 
 	needed = min(needed, r.end)
-	striped := len(replicas) > 1
+	core := c.core
+	striped := len(replicas) > 1 &&
+		(replicas[0].Machine != core.Config.Machine || !core.mayReadLocally(replicas[0].Address, false))
 	if (r.end == needed && !striped) || len(c.streams) >= maxStreams.On(c.core.Host) || c.ctx.Err() != nil {
 		return needed, false
 	}
@@ -185,7 +187,8 @@ func (c *streamCache) readStream(
 	}
 
 	n, cached, err = s.reader.read(p)
-	if err != nil && s.reader.ctx.Err() != nil { // The File or some read has canceled the stream.
+	// The File or some read may have canceled the stream.
+	if err == errPlaced || (err != nil && s.reader.ctx.Err() != nil) {
 		c.drop(s)
 		return 0, false, ctx.Err()
 	}

@@ -20,9 +20,14 @@ import (
 // Limits on the data that is buffered for replay after a worker fails. An upload that exceeds them
 // continues without a buffer, and can then no longer fail over.
 const (
-	maxReplayBytes   = 512 << 20
-	minBufferedBytes = 1 << 10 // the minimum that a chunk counts toward these limits
+	maxReplayBytes    = 512 << 20
+	replayMemoryShare = 8
+	minBufferedBytes  = 1 << 10 // the minimum that a chunk counts toward these limits
 )
+
+func replayBytes(h host.Host) int64 {
+	return min(maxReplayBytes, host.MemoryBytes(h)/replayMemoryShare)
+}
 
 // MaxReplayBytesPerUpload is the part of maxReplayBytes that one upload may use.
 var MaxReplayBytesPerUpload = host.NewLimit("blockio.MaxReplayBytesPerUpload", 64<<20, 64<<10)
@@ -405,7 +410,7 @@ func (u *upload) replay(w *Worker) error {
 	}
 
 	inner, cancel := u.c.Host.WithCancel(u.ctx)
-	stream, err := stub.Write(inner, rpc.PageCodec())
+	stream, err := stub.Write(inner, rpc.PageCodec(), host.BulkData{})
 	if err != nil {
 		cancel()
 		return rpc.FromStatus(err)

@@ -11,8 +11,8 @@ import (
 // A tree of small files is prefetched one directory at a time, each in the order of its listing. A
 // directory earns credit by the files that the program reads in it for the first time, and spends
 // that credit only on its own files. So a program that reads all files soon finds them cached, one
-// that reads 1% of them causes at most 9% to be fetched, and a directory that the program does not
-// read is not even listed.
+// that reads 1% of them causes at most 9% to be fetched (33% from a distant store), and a directory
+// that the program does not read is not even listed.
 const (
 	smallFileBytes = 4 << 20
 	// Reading a file earns creditFactor times the cost of fetching it. That cost is its length plus
@@ -21,6 +21,10 @@ const (
 	creditPercent = 90
 	creditFactor  = 8
 	requestBytes  = 64 << 10
+	// Readers earn more slowly the longer each miss takes. Beyond nearLatency, the factor grows in
+	// proportion, up to maxCreditFactor.
+	nearLatency     = 75 * time.Millisecond
+	maxCreditFactor = 32
 	// entryBytes is the cost of a listed entry that is not fetched. It limits the listing of a
 	// large directory that is already cached.
 	entryBytes = requestBytes / 32
@@ -33,8 +37,8 @@ const (
 
 	// Workers decide how many files they fetch at a time. These limits, for each under-store mount,
 	// keep their queues filled.
-	maxFetches  = 256
-	maxListings = 8
+	maxFetches, maxFetchBytes = 2048, 512 << 20
+	maxListings               = 8
 
 	// A worker that has no space is asked again after firstRetryDelay, and then after twice the
 	// previous delay.
@@ -65,13 +69,27 @@ var batchFiles = host.NewLimit("prefetch.batchFiles", 32, 1)
 // store is the state of one under-store mount. Prefetcher.mu guards it.
 type store struct {
 	misses   int
+	latency  time.Duration // the shortest wait of the misses before prefetching began; 0 if unknown
 	lastRead time.Time
 
 	ready    []*directory // waiting for a goroutine to list them
 	listings int          // goroutines
 
-	fetches    int        // the files that have been sent to workers
+	fetches    int // the files that have been sent to workers
+	fetchBytes int64
 	fetchEnded host.Event // set and replaced when a fetch ends
+}
+
+// noteMiss counts a miss. Only the first few tell the latency, since later ones may join a prefetch.
+func (s *store) noteMiss(waited time.Duration, first int) {
+	s.misses++
+	if s.misses <= first && (s.misses == 1 || waited < s.latency) {
+		s.latency = waited
+	}
+}
+
+func (s *store) creditFactor() int64 {
+	return min(max(int64(creditFactor*s.latency/nearLatency), creditFactor), maxCreditFactor)
 }
 
 // directory is the state of one directory in which a small file has missed the cache. Prefetcher.mu
@@ -95,7 +113,7 @@ type directory struct {
 
 // readSmall credits a read of a small file to its directory, and prefetches what that credit pays
 // for. p.mu is held.
-func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, cached bool) {
+func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, cached bool, waited time.Duration) {
 	if cached && len(p.directories) == 0 {
 		return
 	}
@@ -108,7 +126,7 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 
 	s := d.store
 	if now.Sub(s.lastRead) > restartAfter {
-		s.misses = 0
+		s.misses, s.latency = 0, 0
 	}
 
 	s.lastRead = now
@@ -121,14 +139,14 @@ func (p *Prefetcher) readSmall(c Cluster, file *dfs.FileStatus, length int64, ca
 	}
 	if !known && !cached {
 		d.misses++
-		s.misses++
+		s.noteMiss(waited, storeMisses.On(p.h))
 	}
 
 	total := min(earlier+length, file.Length)
 	d.readBytes[file.File()] = total
 	if enough := (file.Length*creditPercent + 99) / 100; earlier < enough && enough <= total {
 		d.fileCost = file.Length + requestBytes
-		d.credit += creditFactor * d.fileCost
+		d.credit += s.creditFactor() * d.fileCost
 	}
 	if d.misses >= directoryMisses && s.misses >= storeMisses.On(p.h) {
 		p.schedule(d)
@@ -237,7 +255,7 @@ func (p *Prefetcher) listReady(s *store) {
 func (p *Prefetcher) awaitRoom(s *store) {
 	for p.ctx.Err() == nil {
 		p.mu.Lock()
-		full, fetchEnded := s.fetches >= maxFetches, s.fetchEnded
+		full, fetchEnded := s.fetches >= maxFetches || s.fetchBytes >= maxFetchBytes, s.fetchEnded
 		p.mu.Unlock()
 
 		if !full {
@@ -251,7 +269,7 @@ func (p *Prefetcher) awaitRoom(s *store) {
 func (p *Prefetcher) list(c Cluster, d *directory, startAfter string, pageEntries int32) {
 	var batch []*dfs.FileStatus
 	paid := true
-	for file, err := range c.Children(p.ctx, d.path, startAfter, pageEntries) {
+	for file, err := range c.Children(p.ctx, d.path, startAfter, true, pageEntries) {
 		if err != nil {
 			break
 		}
@@ -303,8 +321,13 @@ func (p *Prefetcher) pay(d *directory, file *dfs.FileStatus) (wanted, paid bool)
 // that was read and then evicted is not needed before the next epoch.
 func (d *directory) wants(file *dfs.FileStatus) bool {
 	_, read := d.readBytes[file.File()]
-	return !read && file.Type == dfs.TypeFile && file.Persist == dfs.Persisted && !file.Unreadable &&
-		file.CachedBytes < file.Length && file.Length <= min(smallFileBytes, file.BlockSize)
+	return !read && isFetchable(file) && file.Length <= min(smallFileBytes, file.BlockSize)
+}
+
+// isFetchable reports whether an entry is a readable file of an under store that is not all cached.
+func isFetchable(file *dfs.FileStatus) bool {
+	return file.Type == dfs.TypeFile && file.Persist == dfs.Persisted && !file.Unreadable &&
+		file.CachedBytes < file.Length && file.BlockSize > 0
 }
 
 // send starts to prefetch files. While they wait for a worker to have space, they count toward
@@ -314,9 +337,15 @@ func (p *Prefetcher) send(c Cluster, d *directory, files []*dfs.FileStatus) {
 		return
 	}
 
+	var bytes int64
+	for _, file := range files {
+		bytes += file.Length
+	}
+
 	s := d.store
 	p.mu.Lock()
 	s.fetches += len(files)
+	s.fetchBytes += bytes
 	p.mu.Unlock()
 
 	p.h.Go("prefetch-files", func() {
@@ -332,6 +361,7 @@ func (p *Prefetcher) send(c Cluster, d *directory, files []*dfs.FileStatus) {
 		defer p.mu.Unlock()
 
 		s.fetches -= len(files)
+		s.fetchBytes -= bytes
 		s.fetchEnded.Set()
 		s.fetchEnded = p.h.NewEvent()
 	})

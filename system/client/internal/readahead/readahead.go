@@ -5,7 +5,7 @@
 //
 // Readahead is proportional to what a run has read, so a random reader causes little more to be
 // fetched than it reads. The exception is a run from the start of a file, which usually goes on to
-// the end.
+// the end. It grows only while the reader has to wait, and the link is not full.
 //
 // The package buffers no data, and ignores errors, which the read itself then reports. Package
 // blockio calls it.
@@ -15,6 +15,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -36,6 +37,8 @@ const (
 	// firstWindowBytes is how much is prefetched once the first page of a file has been read.
 	firstWindowBytes = 2 * rangeBytes
 
+	// longReadBytes is how much of a single read is prefetched before the reader has waited.
+	longReadBytes = 128 << 20
 	// SlackBytes is the furthest that a read may be from the end of a run to belong to it. The
 	// kernel's readahead requests arrive out of order, and page faults skip a little.
 	SlackBytes = 2 << 20
@@ -48,14 +51,22 @@ const (
 
 	maxRunsPerFile  = 64  // beyond this number, the least recently used run is forgotten
 	generationFiles = 512 // a file is forgotten after one to two times as many others were read
-	maxPrefetches   = 128 // per under-store mount; at this number, runs wait to extend their windows
+	// At maxPrefetches for an under-store mount, runs wait to extend their windows. A worker takes
+	// only a few times as many calls from one client. There is one for each prefetchShareBytes of memory.
+	maxPrefetches      = 1024
+	prefetchShareBytes = 1 << 20
+
+	// A prefetch is late if it takes lateFactor times as long as the run's fastest, plus lateMargin,
+	// or else maxDelay. It has then waited for a link that a larger window would not make faster.
+	lateFactor           = 3
+	lateMargin, maxDelay = time.Second, 30 * time.Second
 )
 
 // Cluster accesses the cluster on behalf of the reader.
 type Cluster interface {
 	// Prefetch makes a worker cache a range within one block, and returns the number of bytes that
-	// were not cached yet.
-	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length int64) (int64, error)
+	// were not cached yet. The range ends aheadBytes beyond the reader.
+	Prefetch(ctx context.Context, file *dfs.FileStatus, offset, length, aheadBytes int64) (int64, error)
 	// CacheBytes returns the capacity of the smallest worker, or 0 if that is unknown. It does not
 	// block.
 	CacheBytes() int64
@@ -70,6 +81,7 @@ type Detector struct {
 	mu         sync.Mutex // also guards all histories and runs
 	files      flow.RecentMap[dfs.FileVersion, *history]
 	prefetches map[dfs.MountID]int // ranges in flight
+	fetching   int64               // the runs that have ranges in flight
 }
 
 // New returns a Detector that prefetches until ctx ends. maxWindowBytes limits the readahead of one
@@ -102,6 +114,12 @@ type run struct {
 	prefetched int64 // the offset up to which prefetching has been requested
 	// cold is set by a cache miss, and cleared when a prefetch finds its range cached or fails.
 	cold bool
+
+	windowBytes int64 // how far beyond firstWindowBytes it may be prefetched
+	widenedAt   int64 // the value of delivered when the reader last waited
+	inFlight    int
+	fastest     time.Duration // of its prefetches
+	late        bool          // its latest prefetch was
 }
 
 // length returns the bytes that the run has read, less those that it has skipped.
@@ -142,8 +160,8 @@ func (d *Detector) Begin(file *dfs.FileStatus, offset, length int64) Advice {
 			h.noteJump(end > file.Length-footerBytes)
 		}
 		r = &run{
-			start: offset, end: offset, delivered: offset, fromStart: offset == 0 && !h.footerRead,
-			afterFooter: h.footerRead,
+			start: offset, end: offset, delivered: offset, widenedAt: offset,
+			fromStart: offset == 0 && !h.footerRead, afterFooter: h.footerRead,
 		}
 	}
 	h.touch(r)
@@ -256,14 +274,21 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 		return
 	}
 
-	window := d.maxWindowBytes
-	if capacity := c.CacheBytes(); capacity > 0 {
-		window = min(window, capacity/4) // A larger window would evict itself.
+	if !cached {
+		r.widen()
 	}
+
+	// One long read is fetched in parallel, however short its run is.
+	window := min(max(firstWindowBytes+r.windowBytes, min(r.end-r.delivered, longReadBytes)), d.maxWindowBytes)
+	if share := c.CacheBytes() / 4; share > 0 { // Larger windows would evict each other.
+		window = min(window, share, max(share/max(d.fetching, 1), firstWindowBytes))
+	}
+
+	most := int(min(maxPrefetches, host.MemoryBytes(d.h)/prefetchShareBytes))
 	wanted := r.prefetchEnd(a.priorBytes)
 
 	r.prefetched = max(r.prefetched, r.delivered)
-	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches[a.file.MountID] < maxPrefetches {
+	for r.prefetched < min(wanted, r.delivered+window, a.file.Length) && d.prefetches[a.file.MountID] < most {
 		from := r.prefetched
 		blockBytes := max(a.file.BlockSize, 1)
 		r.prefetched = min(from-from%rangeBytes+rangeBytes, from-from%blockBytes+blockBytes, wanted, a.file.Length)
@@ -271,8 +296,28 @@ func (a Advice) Delivered(c Cluster, offset int64, cached bool) {
 	}
 }
 
-// prefetchEnd returns the offset up to which the run should be prefetched. The window grows with
-// each round trip, until the reader no longer waits.
+// widen is called when the reader has waited. It triples the window in each round trip.
+func (r *run) widen() {
+	if !r.late {
+		r.windowBytes += 2 * min(r.delivered-r.widenedAt, firstWindowBytes+r.windowBytes)
+		r.windowBytes = min(r.windowBytes, 2*r.length())
+	}
+	r.widenedAt = r.delivered
+}
+
+// observe records how long a prefetch of a whole range has taken.
+func (r *run) observe(took time.Duration) {
+	if r.fastest == 0 || took < r.fastest {
+		r.fastest = took
+	}
+
+	r.late = took > min(lateFactor*r.fastest+lateMargin, maxDelay)
+	if r.late {
+		r.windowBytes = max(r.windowBytes-rangeBytes/2, 0)
+	}
+}
+
+// prefetchEnd returns the offset up to which the run is likely to be read.
 func (r *run) prefetchEnd(priorBytes int64) int64 {
 	switch {
 	case r.fromStart && r.length() >= dfs.PageSizeBytes && r.delivered >= dfs.PageSizeBytes:
@@ -292,12 +337,29 @@ func (a Advice) prefetch(c Cluster, offset, length int64) {
 	d := a.d
 	r := a.run
 	file := a.file
+	aheadBytes := offset + length - r.delivered
 	d.prefetches[file.MountID]++
+	r.inFlight++
+	if r.inFlight == 1 {
+		d.fetching++
+	}
+
 	d.h.Go("readahead", func() {
-		fetched, err := c.Prefetch(d.ctx, file, offset, length)
+		began := d.h.Now()
+		fetched, err := c.Prefetch(d.ctx, file, offset, length, aheadBytes)
 
 		d.mu.Lock()
 		defer d.mu.Unlock()
+
+		if fetched == rangeBytes {
+			r.observe(d.h.Now().Sub(began))
+		}
+
+		r.inFlight--
+		if r.inFlight == 0 {
+			d.fetching--
+			r.late = false // The next prefetch will tell.
+		}
 
 		d.prefetches[file.MountID]--
 		if d.prefetches[file.MountID] == 0 {

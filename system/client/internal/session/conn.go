@@ -28,7 +28,7 @@ const (
 	DefaultTimeout            = 30 * time.Second
 	DefaultKeepAlive          = 30 * time.Second
 	DefaultWorkerListAge      = 30 * time.Second
-	DefaultReadaheadBytes     = 128 << 20
+	DefaultReadaheadBytes     = 2 << 30
 	DefaultReadBufferBytes    = 512 << 20
 	DefaultMetadataCacheBytes = 512 << 20
 )

@@ -16,7 +16,7 @@ import (
 )
 
 // maxChunkBytes limits the memory of a client's chunks. It suffices for about 1.5 million files.
-const maxChunkBytes = 256 << 20
+const maxChunkBytes, chunkMemoryShare = 256 << 20, 8
 
 // chunkCache keeps the most recently used manifest chunks. It is safe for concurrent use.
 type chunkCache struct {

@@ -38,7 +38,8 @@ type Resolver struct {
 
 // New returns a Resolver and installs it in the connection of data.
 func New(data *blockio.Client) *Resolver {
-	r := &Resolver{conn: data.Conn, own: data, chunks: newChunkCache(data.Conn.Host, maxChunkBytes, data.ReadManifest)}
+	chunkBytes := int(min(maxChunkBytes, host.MemoryBytes(data.Conn.Host)/chunkMemoryShare))
+	r := &Resolver{conn: data.Conn, own: data, chunks: newChunkCache(data.Conn.Host, chunkBytes, data.ReadManifest)}
 	r.grants.Limit = maxGrants.On(data.Conn.Host)
 	r.latest.Limit = maxGrants.On(data.Conn.Host)
 	data.Conn.Snapshots = r

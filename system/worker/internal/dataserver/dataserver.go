@@ -47,6 +47,8 @@ type Config struct {
 	// FDServer passes file descriptors to local clients that lack permission to open the store's
 	// files. If it is nil, those clients use Read.
 	FDServer host.FDServer
+	// OneMount is set if a FUSE mount is the only regular reader; see doublecaching.go.
+	OneMount bool
 	// MissRatio, if not nil, receives every read except NO_CACHE reads.
 	MissRatio *missratio.Estimator
 	// MaxReads and MaxWrites limit the concurrent streams of one user in one under store; further
@@ -64,6 +66,7 @@ type Server struct {
 	c        Config
 	reads    *overload.NestedBulkhead[dfs.MountID]
 	writes   *overload.NestedBulkhead[dfs.MountID]
+	ahead    *overload.NestedBulkhead[dfs.MountID] // Prefetch calls, which must not keep reads waiting
 	accesses access.Tracker
 	planner  *plan.Planner
 	traces   traces
@@ -104,8 +107,9 @@ func New(h host.Host, c Config) *Server {
 	return &Server{
 		h: h, c: c, Gate: overload.NewGate(h),
 		reads:   overload.NewNestedBulkhead[dfs.MountID](h, c.MaxReads),
+		ahead:   overload.NewNestedBulkhead[dfs.MountID](h, c.MaxReads),
 		writes:  overload.NewNestedBulkhead[dfs.MountID](h, c.MaxWrites),
-		planner: plan.New(h, c.Store, c.Fetcher.PrefetchUnread), traffic: traffic{taken: h.Now()},
+		planner: plan.New(h, c.Store, c.Fetcher), traffic: traffic{taken: h.Now()},
 		Prepared: prepared.NewTable(h),
 	}
 }
@@ -164,11 +168,14 @@ func (s *Server) read(q *proto.ReadRequest, stream grpc.ServerStream) error {
 		if i >= 0 {
 			r.Offset, r.Length = q.ExtraRanges[i].Offset, q.ExtraRanges[i].Length
 		}
+		if q.PlaceFiles || q.PlaceRecords {
+			r.BeforeLookup = func(offset int64) error { return s.sendPlace(q, offset, sender) }
+		}
 		if q.Relayed {
 			r.Role = fetch.AsRelay
 		}
 
-		if err := s.serveOrRefer(ctx, r, q.Reader, sender); err == errReferred {
+		if err := s.serveOrRefer(ctx, r, q.Reader, sender); err == errReferred || err == errPlaced {
 			return nil
 		} else if err != nil {
 			return err

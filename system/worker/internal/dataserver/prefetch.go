@@ -3,7 +3,6 @@ package dataserver
 import (
 	"cmp"
 	"context"
-	"sync/atomic"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -17,24 +16,22 @@ import (
 // because each range may be fetched by its own goroutine.
 const maxPrefetchRanges = 256
 
-// Prefetch implements proto.DataServer. Unless it is speculative, the request counts as one read
-// toward Config.MaxReads; the fetcher bounds the concurrent requests to the under store. Each range
-// succeeds or fails independently.
+// Prefetch implements proto.DataServer. Config.MaxReads limits these requests, apart from the reads.
+// Each range succeeds or fails independently.
 func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto.PrefetchResponse, error) {
 	const op = "prefetch"
 	if err := checkBatchSize(op, len(q.Ranges), maxPrefetchRanges); err != nil {
 		return nil, rpc.ToStatus(err)
 	}
 
-	if q.Reason == proto.PrefetchReason_PREFETCH_SPECULATIVE {
-		return s.prefetchSpeculatively(ctx, q.Ranges)
-	}
-
-	turn, err := s.admit(ctx, s.reads, q.Ranges[0].GetFile().GetMountId(), 1)
+	// The scheduler paces the work, so the request does not pass the gate, where misses would wait
+	// behind it.
+	file := q.Ranges[0].GetFile()
+	release, err := s.ahead.Acquire(ctx, security.UserOf(ctx), dfs.MountID(file.GetMountId()), 1)
 	if err != nil {
-		return nil, rpc.ToStatus(dfs.Wrap(err, op, q.Ranges[0].GetFile().GetUfsPath()))
+		return nil, rpc.ToStatus(dfs.Wrap(err, op, file.GetUfsPath()))
 	}
-	defer turn.release()
+	defer release()
 
 	results := make([]*proto.PrefetchResult, len(q.Ranges))
 	prefetch := func(i int) {
@@ -53,17 +50,28 @@ func (s *Server) Prefetch(ctx context.Context, q *proto.PrefetchRequest) (*proto
 	return &proto.PrefetchResponse{Results: results}, nil
 }
 
+var purposes = map[proto.PrefetchReason]fetch.Purpose{
+	proto.PrefetchReason_PREFETCH_LOAD:        fetch.Load,
+	proto.PrefetchReason_PREFETCH_READAHEAD:   fetch.Readahead,
+	proto.PrefetchReason_PREFETCH_SPECULATIVE: fetch.Guess,
+}
+
 func (s *Server) prefetch(ctx context.Context, r *proto.PrefetchRange, reason proto.PrefetchReason) (int64, error) {
 	ref, err := fetch.Ref(r.GetFile())
 	switch {
 	case err != nil:
 		return 0, err
 	case reason == proto.PrefetchReason_PREFETCH_READAHEAD && r.Offset >= 0 && r.Offset < ref.Length:
-		s.c.Store.ProtectReadahead(ref, r.Offset+min(max(r.Length, 0), ref.Length-r.Offset))
+		s.c.Store.ProtectReadahead(ref, r.Offset+min(max(r.Length, 0), ref.Length-r.Offset), r.AheadBytes)
 	}
 
-	copied := s.copyFromHolders(ctx, r)
-	fetched, err := s.c.Fetcher.Prefetch(ctx, r.File, r.Offset, r.Length)
+	var copied int64
+	if reason != proto.PrefetchReason_PREFETCH_SPECULATIVE {
+		copied = s.copyFromHolders(ctx, r)
+	}
+
+	fetched, err := s.c.Fetcher.Prefetch(ctx,
+		fetch.Range{File: r.File, Offset: r.Offset, Length: r.Length, Purpose: purposes[reason]})
 	switch {
 	case reason != proto.PrefetchReason_PREFETCH_LOAD:
 	case err == nil && s.c.Loaded != nil:
@@ -85,46 +93,12 @@ func (s *Server) copyFromHolders(ctx context.Context, r *proto.PrefetchRange) (c
 
 	for _, id := range r.Holders[:min(len(r.Holders), maxNamedHolders)] {
 		if address := s.c.PeerAddress(ctx, dfs.WorkerID(id)); address != "" {
-			n, _ := s.c.Fetcher.PrefetchFrom(ctx, r.File, r.Offset, r.Length, address) // Other sources follow.
+			from := fetch.Range{File: r.File, Offset: r.Offset, Length: r.Length, Peer: address}
+			n, _ := s.c.Fetcher.Prefetch(ctx, from) // Other sources follow.
 			copied += n
 		}
 	}
 	return copied
-}
-
-// prefetchSpeculatively serves a request through the fetcher's queue of guesses. That has its own
-// bound, so the request does not count as a read.
-func (s *Server) prefetchSpeculatively(
-	ctx context.Context, ranges []*proto.PrefetchRange,
-) (*proto.PrefetchResponse, error) {
-	results := make([]*proto.PrefetchResult, len(ranges))
-	guesses := make([]fetch.Guess, len(ranges))
-	done := s.h.NewEvent()
-	var ended atomic.Int64
-	for i, r := range ranges {
-		guesses[i] = func() bool {
-			fetched := int64(0)
-			err := ctx.Err()
-			if err == nil {
-				fetched, err = s.c.Fetcher.PrefetchSpeculatively(ctx, r.File, r.Offset, r.Length)
-			}
-
-			results[i] = &proto.PrefetchResult{FetchedBytes: fetched, Error: rpc.ErrorToProto(err)}
-			if ended.Add(1) == int64(len(ranges)) {
-				done.Set()
-			}
-			return fetched > 0
-		}
-	}
-
-	err := s.c.Fetcher.Enqueue(dfs.MountID(ranges[0].GetFile().GetMountId()), guesses)
-	if err == nil {
-		err = done.Wait(ctx)
-	}
-	if err != nil {
-		return nil, rpc.ToStatus(dfs.Wrap(err, "prefetch", ranges[0].GetFile().GetUfsPath()))
-	}
-	return &proto.PrefetchResponse{Results: results}, nil
 }
 
 // maxPlannedBlocks bounds the blocks of one UpdatePlan request.

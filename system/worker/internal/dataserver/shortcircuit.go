@@ -15,37 +15,64 @@ import (
 // OpenLocal implements proto.DataServer. For a read that is invalid or not cached, it returns an
 // empty extent. The client then falls back to the Read RPC, which reports any error.
 func (s *Server) OpenLocal(_ context.Context, q *proto.OpenLocalRequest) (*proto.OpenLocalResponse, error) {
-	ref, err := fetch.Ref(q.File)
-	if err != nil {
-		return &proto.OpenLocalResponse{}, nil
-	}
-
-	readType := dfs.ReadType(q.ReadType)
-
-	// A segment holds other users' files, so it must never get a descriptor token.
-	cached, ok := s.locate(ref, q.Offset, readType)
-	if !ok || cached.Packed {
+	place := s.placeOf(&proto.ReadRequest{File: q.File, ReadType: q.ReadType, PlaceFiles: true}, q.Offset)
+	if place == nil {
 		return &proto.OpenLocalResponse{}, nil
 	}
 
 	s.noteRead(q.File, q.Offset)
+	return place, nil
+}
+
+// errPlaced ends a read whose client has been told where the next bytes are cached.
+var errPlaced error = dfs.Errorf(dfs.Canceled, "read", "", "the client reads the cache itself")
+
+// sendPlace ends a read with errPlaced if its client can read the bytes at offset by itself.
+func (s *Server) sendPlace(q *proto.ReadRequest, offset int64, sender *sender) error {
+	place := s.placeOf(q, offset)
+	if place == nil {
+		return nil
+	}
+
+	if err := sender.stream.SendMsg(&proto.ReadResponse{Offset: offset, Cached: true, Place: place}); err != nil {
+		return err
+	}
+	return errPlaced
+}
+
+// placeOf returns where the bytes at offset are cached, or nil unless q asks for such a place.
+func (s *Server) placeOf(q *proto.ReadRequest, offset int64) *proto.OpenLocalResponse {
+	ref, err := fetch.Ref(q.File)
+	if err != nil {
+		return nil
+	}
+
+	readType := dfs.ReadType(q.ReadType)
+	cached, ok := s.locate(ref, offset, readType)
+	switch {
+	case ok && cached.Packed && q.PlaceRecords:
+		// A segment holds other users' files, so it must never get a descriptor token.
+		return &proto.OpenLocalResponse{Path: cached.Path, Packed: true, RecordOffset: cached.RecordOffset}
+	case !ok || cached.Packed || !q.PlaceFiles:
+		return nil
+	}
 
 	// A lookup counts as a read of one page toward the block's hotness. That is enough to promote a
 	// file of a few pages, but too little for the blocks of a large file. Those blocks therefore
 	// stay together on one tier, which passthrough requires.
 	if !promotedByReports(ref) {
-		s.c.Fetcher.RecordHit(ref, readType, q.Offset, min(cached.Length, dfs.PageSizeBytes))
+		s.c.Fetcher.RecordHit(ref, readType, offset, min(cached.Length, dfs.PageSizeBytes))
 	}
-	s.c.Store.MarkRead(ref, q.Offset)
 
-	extent := &proto.OpenLocalResponse{
+	s.c.Store.MarkRead(ref, offset)
+	place := &proto.OpenLocalResponse{
 		Path: cached.Path, Offset: cached.Offset, Length: cached.Length,
 		ChunkBytes: blockstore.ChunkBytes, Checksums: cached.Checksums,
 	}
 	if s.c.FDServer != nil {
-		extent.DescriptorToken = s.c.FDServer.Token(cached.Path)
+		place.DescriptorToken = s.c.FDServer.Token(cached.Path)
 	}
-	return extent, nil
+	return place
 }
 
 // locate returns the cached extent that contains the given offset of a file, for a short-circuit
@@ -85,7 +112,7 @@ func (s *Server) locateRecords(q *proto.ReadFilesRequest) *proto.ReadFilesRespon
 }
 
 // promotedByReports reports whether a file's hotness comes from ReportLocalReads instead of
-// OpenLocal. That holds for all files that are short enough to be packed.
+// placeOf. That holds for all files that are short enough to be packed.
 func promotedByReports(ref *blockstore.Ref) bool { return ref.Length <= packed.MaxFileBytes }
 
 // Bounds of one ReportLocalReads call. They limit the work that a false report can cause.
@@ -133,6 +160,7 @@ func (s *Server) ReportLocalReads(
 			read := fetch.Request{File: f.File, Offset: r.Offset, Length: r.Length, ReadType: dfs.ReadType(f.ReadType)}
 			s.recordRead(read, r.Length)
 		}
+		s.dropSecondCopy(f.File, f.Ranges...)
 	}
 
 	s.Counters.LocalBytes.Add(localBytes)

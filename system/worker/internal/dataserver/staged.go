@@ -12,7 +12,9 @@ import (
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/writebehind"
 )
 
 // A FUSE mount on this machine need not send the bytes of a large file. The worker reads them from
@@ -22,6 +24,8 @@ import (
 const (
 	// stagedReadBytes is the length of one read, which stays in the CPU's cache while it is used.
 	stagedReadBytes = 4 * blockstore.ChunkBytes
+	// residentBytes is how much of a file stays in the page cache after its upload.
+	residentBytes = 128 << 20
 	// maxStagedVersions limits the versions that wait for their staging files.
 	maxStagedVersions = 256
 )
@@ -77,6 +81,7 @@ func (u *incomingWrite) writeStaged(m *proto.WriteRequest) error {
 	page := rpc.NewPageBuffer(stagedReadBytes)
 	defer page.Free()
 
+	var lender ufs.Lender = lentFile{u.staged, u.s.c.Fetcher.WriteBehind}
 	end := m.Offset + m.Length
 	for at := m.Offset - m.Offset%blockstore.ChunkBytes; at < end; at += stagedReadBytes {
 		data := page.Bytes()[:min(end-at, stagedReadBytes)]
@@ -91,7 +96,7 @@ func (u *incomingWrite) writeStaged(m *proto.WriteRequest) error {
 		if from := max(m.Offset, at); m.Rewrite {
 			err = u.ufs.Rewrite(data[from-at:], from)
 		} else {
-			_, err = u.ufs.Write(data[from-at:])
+			_, err = ufs.WriteBorrowed(u.ufs, data[from-at:], lender)
 		}
 		if err != nil {
 			return dfs.Wrap(err, "write", u.name)
@@ -104,8 +109,29 @@ func (u *incomingWrite) writeStaged(m *proto.WriteRequest) error {
 	return nil
 }
 
+// lentFile is a staging file as a ufs.Lender.
+type lentFile struct {
+	disk.ScratchFile
+	writeBehind *writebehind.Queue
+}
+
+// Sent keeps a huge file, such as a checkpoint, from filling the page cache.
+func (f lentFile) Sent(offset, length int64) {
+	if file, ok := f.ScratchFile.(disk.WriteBacker); ok && offset >= residentBytes {
+		f.writeBehind.Offer(length, func(context.Context) {
+			_ = file.WriteBack(offset, length) // What is not written fails its checksum in the cache.
+		})
+	}
+}
+
 // releaseStaged closes the staging file, and tells the client, which may then erase it.
 func (u *incomingWrite) releaseStaged(stream grpc.ServerStream) error {
+	if u.ufs != nil {
+		if err := ufs.ReturnBorrowed(u.ufs); err != nil {
+			return dfs.Wrap(err, "write", u.name)
+		}
+	}
+
 	u.closeStaged()
 	return rpc.FromStatus(stream.SendHeader(metadata.Pairs(rpc.StagingFileClosed, "true")))
 }

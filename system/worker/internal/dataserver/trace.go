@@ -63,6 +63,9 @@ func (s *Server) serve(ctx context.Context, r fetch.Request, consume func(fetch.
 		s.countRead(&s.Counters.StoreBytes, r.File, length-cached)
 		s.c.Store.CountRead(ref, cached, length-cached)
 		s.recordRead(r, cached)
+		if r.FromKernel {
+			s.dropSecondCopy(r.File, &proto.Range{Offset: r.Offset, Length: length})
+		}
 	}
 	return err
 }

@@ -207,7 +207,8 @@ func (r *Receiver) take(ctx context.Context, from string, b *proto.OfferedBlock)
 func (r *Receiver) copyRanges(ctx context.Context, from string, b *proto.OfferedBlock) (copied int64, err error) {
 	for ranges := b.Ranges; len(ranges) > 0; {
 		file := r.complete(b.File)
-		n, err := r.fetcher.PrefetchFrom(ctx, file, ranges[0].Offset, ranges[0].Length, from)
+		n, err := r.fetcher.Prefetch(ctx,
+			fetch.Range{File: file, Offset: ranges[0].Offset, Length: ranges[0].Length, Peer: from})
 		copied += n
 
 		// The store refuses pages once another block has shown that the file is longer.

@@ -155,7 +155,7 @@ func (c *Client) read(ctx context.Context, t *Transfer, from source) error {
 func (c *Client) receive(ctx context.Context, stub proto.DataClient, t *Transfer, w *watchdog) error {
 	stream, err := stub.ReadForPeer(ctx, &proto.ReadForPeerRequest{
 		File: t.File, Offset: t.Next, Length: t.End - t.Next, CachedOnly: w.cachedOnly, Ancestors: w.ancestors,
-	}, rpc.PageCodec())
+	}, rpc.PageCodec(), host.BulkData{})
 	if err != nil {
 		return rpc.FromStatus(err)
 	}

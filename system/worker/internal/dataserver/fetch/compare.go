@@ -17,8 +17,7 @@ type Comparison struct{ Bytes, Different int64 }
 // that was already wrong when it was cached, which checksums cannot. It returns Stale if the file
 // has changed in the under store.
 //
-// Compare caches nothing, skips pages that are evicted concurrently, and does not count against
-// MaxFetches.
+// Compare caches nothing, skips pages that are evicted concurrently, and is not scheduled.
 func (f *Fetcher) Compare(ctx context.Context, file *proto.FileRef) (c Comparison, err error) {
 	ref, err := Ref(file)
 	if err != nil {

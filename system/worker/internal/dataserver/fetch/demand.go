@@ -6,6 +6,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
+	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
 // This file has the rule for random reads: a page that misses repeatedly is fetched whole, and a
@@ -39,6 +40,8 @@ const (
 	smallMappedBytes = 16 << 20
 	minFaultedBytes  = 6 << 20
 	minJumps         = 4
+	// Scattered faults that have hit 1/allOverShare of a file's extents have all of them fetched.
+	allOverShare = 2
 
 	// An extent is fetched in ranges of this size, or in pages if its file is small.
 	aheadRangeBytes = 4 << 20
@@ -56,13 +59,15 @@ type fileDemand struct {
 
 	faultedBytes, lastFault int64
 	jumps                   int
+	faulted                 map[int64]bool // by the start of an extent
+	fetchedWhole            bool
 
 	aheadBytes int64 // of the extents that have been queued
 }
 
 type extentDemand struct {
 	repeatedBytes int64
-	queuedRanges  int
+	pass          *pass // the latest, or nil
 }
 
 // demand returns the history of the reader's file, and counts the present as its last miss. The
@@ -71,7 +76,7 @@ func (r *reader) demand() *fileDemand {
 	now := r.f.h.Now()
 	d := r.f.demands.Get(r.ref.File)
 	if d == nil || now.Sub(d.lastMiss) > demandLifetime {
-		d = &fileDemand{extents: map[int64]*extentDemand{}}
+		d = &fileDemand{extents: map[int64]*extentDemand{}, faulted: map[int64]bool{}}
 	}
 
 	d.lastMiss = now
@@ -86,10 +91,10 @@ func (d *fileDemand) extent(start int64) *extentDemand {
 	return d.extents[start]
 }
 
-// extentSpan returns the extent that contains r.next.
-func (r *reader) extentSpan() (start, end int64) {
-	block := r.next - r.next%r.ref.BlockSize
-	start = r.next - (r.next-block)%extentBytes
+// extentSpan returns the extent that contains an offset.
+func (r *reader) extentSpan(offset int64) (start, end int64) {
+	block := offset - offset%r.ref.BlockSize
+	start = offset - (offset-block)%extentBytes
 	return start, start + min(extentBytes, r.ref.BlockSize-(start-block), r.ref.Length-start)
 }
 
@@ -101,7 +106,7 @@ func (r *reader) noteMiss() (wholePage bool) {
 	}
 
 	page, _ := r.ref.PageSpan(r.next)
-	start, end := r.extentSpan()
+	start, end := r.extentSpan(r.next)
 	capacity := r.f.c.Store.CapacityBytes()
 
 	r.f.mu.Lock()
@@ -110,7 +115,7 @@ func (r *reader) noteMiss() (wholePage bool) {
 	d := r.demand()
 	wholePage = r.q.NoFooter && page < headBytes
 	if page > 0 && r.q.NoFooter && r.q.FromKernel && r.isPartialMiss(page) { // Some read only a header.
-		d.noteFault(r.next, r.end-r.next)
+		d.noteFault(start, r.next, r.end-r.next)
 	}
 
 	switch {
@@ -126,11 +131,15 @@ func (r *reader) noteMiss() (wholePage bool) {
 	}
 
 	// In a file that the cache cannot keep, extents would only displace each other.
-	if d.isHigh(start, end, r.ref.Length) && d.aheadBytes+end-start <= capacity/2 {
-		r.fetchAhead(d, start, end)
-		return true
+	switch {
+	case !d.fetchedWhole && d.isReadAllOver(r.ref) && r.ref.Length <= capacity/2:
+		r.fetchWhole(d)
+	case d.isHigh(start, end, r.ref.Length) && d.aheadBytes+end-start <= capacity/2:
+		r.fetchAhead(d, r.next)
+	default:
+		return wholePage
 	}
-	return wholePage
+	return true
 }
 
 // isPartialMiss reports whether the reader needs only a part of a page that is not being fetched.
@@ -160,7 +169,7 @@ func (d *fileDemand) isNextToRepeated(page int64) bool {
 
 func distance(a, b int64) int64 { return max(a-b, b-a) }
 
-func (d *fileDemand) noteFault(offset, length int64) {
+func (d *fileDemand) noteFault(extent, offset, length int64) {
 	if length < minFaultBytes { // The kernel reads around a fault.
 		return
 	}
@@ -168,6 +177,7 @@ func (d *fileDemand) noteFault(offset, length int64) {
 		d.jumps++
 	}
 
+	d.faulted[extent] = true
 	d.faultedBytes += length
 	d.lastFault = offset
 }
@@ -177,42 +187,48 @@ func (d *fileDemand) isHigh(start, end, length int64) bool {
 	if e := d.extents[start]; e != nil && e.repeatedBytes >= max((end-start)/repeatedShare, 2*dfs.PageSizeBytes) {
 		return true
 	}
-	scattered := d.faultedBytes >= minFaultedBytes && d.jumps >= minJumps
-	return d.faultedBytes > length/faultedShare && (scattered || length <= smallMappedBytes)
+	faulted := d.faultedBytes > length/faultedShare && (d.isScattered() || length <= smallMappedBytes)
+	return faulted || d.fetchedWhole
 }
 
-// fetchAhead queues the fetches of an extent, unless they are queued already. It begins at r.next
-// and wraps around, because reads tend to go forward. The caller must hold mu.
-func (r *reader) fetchAhead(d *fileDemand, start, end int64) {
-	f := r.f
-	file := r.q.File
-	ref := *r.ref
+func (d *fileDemand) isScattered() bool {
+	return d.faultedBytes >= minFaultedBytes && d.jumps >= minJumps
+}
+
+// isReadAllOver reports whether a program takes the file for memory. Each fault would then cost it
+// a round trip, in which the link could bring a whole extent.
+func (d *fileDemand) isReadAllOver(ref *blockstore.Ref) bool {
+	return d.isScattered() && int64(len(d.faulted))*allOverShare*min(extentBytes, ref.BlockSize) >= ref.Length
+}
+
+// fetchWhole queues the fetches of all extents, as far as there is room. The caller must hold mu.
+func (r *reader) fetchWhole(d *fileDemand) {
+	d.fetchedWhole = true
+	for at := int64(0); at < r.ref.Length && r.f.guesses[r.ref.Mount] < maxGuesses/2; _, at = r.extentSpan(at) {
+		r.fetchAhead(d, at)
+	}
+}
+
+// fetchAhead queues the fetches of the extent at an offset, unless they are queued already. It
+// begins there and wraps around, because reads tend to go forward. The caller must hold mu.
+func (r *reader) fetchAhead(d *fileDemand, offset int64) {
+	start, end := r.extentSpan(offset)
 	e := d.extent(start)
-	if e.queuedRanges > 0 {
+	if e.pass != nil && e.pass.runs > 0 {
 		return
 	}
 
 	step := int64(aheadRangeBytes)
-	if ref.Length <= smallMappedBytes {
+	if r.ref.Length <= smallMappedBytes {
 		step = dfs.PageSizeBytes
 	}
 
-	var guesses []Guess
-	for at := start; at < end; at += step {
-		guesses = append(guesses, func() bool {
-			_, _ = f.speculate(f.ctx, file, &ref, at, min(step, end-at)) // A reader meets an error itself.
-
-			f.mu.Lock()
-			defer f.mu.Unlock()
-			e.queuedRanges--
-			return false // Long ranges keep their first limit, because their latency depends on bandwidth.
-		})
-	}
-
-	own := (r.next - start) / step
-	if f.enqueueLocked(queueKey{ref.Mount, true}, slices.Concat(guesses[own:], guesses[:own])) == nil {
-		probeFetchedAhead.Reached(f.h)
-		e.queuedRanges = len(guesses)
+	own := offset - (offset-start)%step
+	e.pass = r.f.newPass(r.f.ctx, Range{File: r.q.File, Purpose: Guess}, r.ref) // A reader meets an error itself.
+	e.pass.submit(own, end, step)
+	e.pass.submit(start, own, step)
+	if e.pass.runs > 0 {
+		probeFetchedAhead.Reached(r.f.h)
 		d.aheadBytes += end - start
 	}
 }

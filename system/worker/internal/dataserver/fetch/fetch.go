@@ -3,9 +3,10 @@
 // readers of a page share one fetch. Eviction is the job of package blockstore, and RPCs that of
 // packages dataserver and peers.
 //
-// A miss fetches a run of contiguous missing pages with one ranged read. Clients implement
-// readahead with Prefetch. A short read fetches only its own bytes, which stay in memory as
-// fragments (fragments.go), until misses show that its page or file is in demand (demand.go).
+// A miss fetches a run of contiguous missing pages with one ranged read, at once. Clients predict
+// reads and call Prefetch, whose runs wait for the store's scheduler (package transfer). A short
+// read fetches only its own bytes, which stay in memory as fragments (fragments.go), until
+// misses show that its page or file is in demand (demand.go).
 //
 // # Invariants
 //
@@ -17,8 +18,8 @@
 //     another version is never returned. If that is a hash, so is the content (hashes.go).
 //   - The limits apply to each under store, so that one that hangs does not stop the others. All
 //     stores together use at most twice as much.
-//   - Config.MaxBytes bounds the buffers held for readers. Each fetch goroutine holds one more
-//     page. Fragments take up to half as much again.
+//   - Config.MaxBytes bounds the buffers held for readers. Fragments take up to half as much
+//     again. A prefetch holds only the page that is arriving, which the scheduler's budget counts.
 //   - While readers wait for that memory, a reader that has been stalled for Config.StallTimeout
 //     loses all its buffers except the page being sent (memory.go).
 package fetch
@@ -37,26 +38,33 @@ import (
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/transfer"
 	"github.com/forebay/forebay/system/worker/blockstore"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/writebehind"
 	"github.com/forebay/forebay/system/worker/internal/peers"
 )
 
-// defaultMaxFetches is the default of Config.MaxFetches.
-var defaultMaxFetches = host.NewLimit("fetch.defaultMaxFetches", 192, 2)
+// The buffers of one store's readers get a share of the process's memory. Fragments get half as much,
+// up to maxFragmentBytes.
+const (
+	readerMemoryShare = 16
+	maxFragmentBytes  = 128 << 20
+)
 
 // Config configures a Fetcher. Zero fields take their defaults.
 type Config struct {
 	Store *blockstore.Store
+	// Scheduler returns the scheduler of a mount's store. By default, all stores share a new one.
+	Scheduler func(dfs.MountID) *transfer.Scheduler
 	// Mount returns the under store of a mount.
 	Mount       func(ctx context.Context, id dfs.MountID) (ufs.Store, error)
-	MaxFetches  int           // concurrent ranged reads per store, and half the total; default 192
 	MaxRunBytes int64         // size of one ranged read; default 8 MiB
-	MaxBytes    int64         // memory buffered per store, and half the total; default 256 MiB
+	MaxBytes    int64         // memory buffered per store, and half the total; by default 1/16 of the process's
 	Timeout     time.Duration // timeout of one ranged read; default 60 s
 	// StallTimeout is how long a reader's client may block before the reader's buffers can be
 	// reclaimed. The default is 5 s.
 	StallTimeout time.Duration
-	// Peers reads from other workers. Holders, PrefetchFrom and broadcasts need it.
+	// Peers reads from other workers. Holders, Range.Peer and broadcasts need it.
 	Peers *peers.Client
 	// Holders, if not nil, returns the addresses of the workers that may have a block cached. They
 	// are tried in order before the under store.
@@ -83,34 +91,30 @@ type Counters struct {
 // mu guards the fields below it and the readers' memory accounting. It is acquired before the block
 // store's lock, and is not held while waiting for a semaphore.
 type Fetcher struct {
-	h          host.Host
-	c          Config
-	ctx        context.Context
-	cancel     context.CancelFunc
-	group      *host.Group
-	fetchSlots *overload.Bulkhead[dfs.MountID] // limits ranged reads
-	peerSlots  *overload.Bulkhead[dfs.MountID] // limits fetches from peers
-	// prefetchSlots limits Prefetch calls to three quarters of MaxFetches, leaving the rest for
-	// readers.
-	prefetchSlots  *overload.Bulkhead[dfs.MountID]
-	writeBackBytes *host.Semaphore                 // limits prefetched bytes not yet flushed to disk
-	writeBackMu    *host.Mutex                     // serializes write-back
+	h              host.Host
+	c              Config
+	ctx            context.Context
+	cancel         context.CancelFunc
+	group          *host.Group
+	peerSlots      *overload.Bulkhead[dfs.MountID] // limits fetches from peers
 	memory         *overload.Bulkhead[dfs.MountID] // limits bytes buffered for readers
 	promotionSlots *host.Semaphore                 // limits concurrent promotions
 
 	// Counters may be read at any time.
 	Counters Counters
+	// WriteBehind is shared by all that the worker writes back.
+	WriteBehind *writebehind.Queue
 
 	mu           sync.Mutex
 	inFlight     map[pageKey]*pageFetch
 	fragments    fragmentCache
 	demands      flow.RecentMap[dfs.FileVersion, *fileDemand]
 	hashChecks   flow.RecentMap[dfs.FileVersion, *hashCheck]
-	hashedRanges int64 // the lookups in hashChecks
-	queues       map[queueKey]*guessQueue
-	holders      []*reader // readers that hold memory
-	waiting      int       // readers that are waiting for memory
-	reclaiming   bool      // whether the reclaim goroutine is running
+	hashedRanges int64               // the lookups in hashChecks
+	guesses      map[dfs.MountID]int // the speculative runs that have not ended
+	holders      []*reader           // readers that hold memory
+	waiting      int                 // readers that are waiting for memory
+	reclaiming   bool                // whether the reclaim goroutine is running
 }
 
 // A ranged read has a size limit, toward which each page counts as at least minFetchBytes. This
@@ -119,31 +123,32 @@ const minFetchBytes = 64 << 10
 
 // New returns a fetcher. The caller must close it.
 func New(h host.Host, c Config) *Fetcher {
-	setDefault(&c.MaxFetches, defaultMaxFetches.On(h))
 	setDefault(&c.MaxRunBytes, 8<<20)
-	setDefault(&c.MaxBytes, 256<<20)
+	setDefault(&c.MaxBytes, host.MemoryBytes(h)/readerMemoryShare)
 	setDefault(&c.Timeout, time.Minute)
 	setDefault(&c.StallTimeout, 5*time.Second)
+	if c.Scheduler == nil {
+		shared := transfer.NewBudget(h).NewScheduler()
+		c.Scheduler = func(dfs.MountID) *transfer.Scheduler { return shared }
+	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 
 	f := &Fetcher{
 		h: h, c: c, group: host.NewGroup(h, 0),
-		fetchSlots:     overload.NewBulkhead[dfs.MountID](h, int64(c.MaxFetches)),
 		peerSlots:      overload.NewBulkhead[dfs.MountID](h, maxPeerFetches),
-		prefetchSlots:  overload.NewBulkhead[dfs.MountID](h, int64(max(c.MaxFetches*3/4, 1))),
 		memory:         overload.NewBulkhead[dfs.MountID](h, c.MaxBytes),
-		writeBackBytes: host.NewSemaphore(h, maxWriteBackBytes), writeBackMu: host.NewMutex(h),
 		promotionSlots: host.NewSemaphore(h, 2), inFlight: map[pageKey]*pageFetch{},
-		queues: map[queueKey]*guessQueue{},
+		guesses: map[dfs.MountID]int{},
 	}
 
-	f.fragments.limit = c.MaxBytes / 2
+	f.fragments.limit = min(c.MaxBytes/2, maxFragmentBytes)
 	f.fragments.pages.Limit = maxHistoryEntries
 	f.demands.Limit = maxHistoryEntries
 	f.hashChecks.Limit = maxHashChecks
 	f.ctx, f.cancel = h.WithCancel(context.Background())
+	f.WriteBehind = writebehind.New(f.ctx, h, f.group)
 	return f
 }
 
@@ -204,6 +209,9 @@ type Request struct {
 	FromKernel     bool // likewise
 	Role           Role
 	Ancestors      []string // with ForPeer; see proto.ReadForPeerRequest
+	// BeforeLookup, if not nil, is called before the cache is searched for an offset. An error ends
+	// the read.
+	BeforeLookup func(offset int64) error
 }
 
 // Read passes the bytes of a range to consume, in order and in pieces of at most one page. A range

@@ -256,11 +256,12 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 		return
 	}
 
-	if err := f.fetchSlots.Acquire(f.ctx, r.ref.Mount, 1); err != nil {
+	stream, err := f.c.Scheduler(r.ref.Mount).Down.Begin(f.ctx)
+	if err != nil {
 		r.failFragments(run, err)
 		return
 	}
-	defer f.fetchSlots.Release(r.ref.Mount, 1)
+	defer stream.End()
 
 	ctx, cancel := f.h.WithTimeout(ctx, f.c.Timeout)
 	defer cancel()
@@ -278,6 +279,7 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 			r.failFragments(run[i:], err)
 			return
 		}
+		stream.Moved(len(data))
 		f.Counters.BytesFetched.Add(int64(len(data)))
 		r.publishFragment(ctx, g, data)
 	}

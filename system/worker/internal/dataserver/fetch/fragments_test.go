@@ -136,7 +136,14 @@ func TestFileInDemand(t *testing.T) {
 		for i := range int64(23) {
 			f.fault(block+i*7%32*mib, faultBytes)
 		}
-		f.fault(3*mib, block)
+		f.fault(3*mib, length)
+	})
+
+	testenv.RunVirtual(t, "scattered faults in a part of a file", func(t *testing.T) {
+		f := setupLarge(t, 3*block, 8*length)
+		for i := range int64(23) {
+			f.fault(block+i*7%32*mib, faultBytes)
+		}
 		f.fault(block+mib/2, block)
 	})
 

@@ -180,26 +180,13 @@ func (f *Fetcher) unregister(ref *blockstore.Ref, pf *pageFetch) {
 	}
 }
 
-// start fetches a run of contiguous pages, usually in a new goroutine. It uses the trace span of
+// start fetches a run of contiguous pages for a reader, in a new goroutine. It uses the trace span of
 // request but ignores its cancellation, so canceling one reader does not affect others that wait
-// for the same pages. Every fetch of the run is completed, with a page or an error.
-func (f *Fetcher) start(
-	request context.Context, name string, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin,
-) {
-	for _, pf := range run {
-		if from.only == "" { // Otherwise a failure says nothing about the object.
-			pf.source = m
-		}
-	}
-
+// for the same pages.
+func (f *Fetcher) start(request context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin) {
 	own := *ref
 	traced := tracing.Continue(f.ctx, request)
-	if from.inline {
-		f.fetchRun(traced, m, &own, run, from)
-		return
-	}
-
-	err := f.group.Go(f.ctx, name, func() error {
+	err := f.group.Go(f.ctx, "fetch", func() error {
 		f.fetchRun(traced, m, &own, run, from)
 		return nil
 	})
@@ -208,22 +195,33 @@ func (f *Fetcher) start(
 	}
 }
 
-// fetchRun fetches a run from peers, and what they lack from the under store.
+// fetchRun fetches a run from peers, and what they lack from the under store. It completes every
+// fetch of the run, with a page or an error.
 func (f *Fetcher) fetchRun(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin) {
+	for _, pf := range run {
+		if from.only == "" { // Otherwise a failure says nothing about the object.
+			pf.source = m
+		}
+	}
+
 	run = f.fetchFromPeers(ctx, m, ref, run, from)
 	if len(run) == 0 {
 		return
 	}
 
-	if err := f.fetchSlots.Acquire(f.ctx, ref.Mount, 1); err != nil {
-		f.failRun(run, stoppingError())
-		return
+	stream := from.stream
+	if stream == nil {
+		var err error
+		if stream, err = f.c.Scheduler(ref.Mount).Down.Begin(f.ctx); err != nil {
+			f.failRun(run, stoppingError())
+			return
+		}
+		defer stream.End()
 	}
-	defer f.fetchSlots.Release(ref.Mount, 1)
 
 	ctx, cancel := f.h.WithTimeout(ctx, f.c.Timeout)
 	defer cancel()
-	f.fetch(ctx, m, ref, run)
+	f.fetch(ctx, m, ref, run, stream)
 }
 
 // stoppingError returns the error for reads on a closed fetcher. Unavailable makes clients try

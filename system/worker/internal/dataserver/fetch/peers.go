@@ -6,6 +6,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/rpc"
+	"github.com/forebay/forebay/system/ufs/transfer"
 	"github.com/forebay/forebay/system/worker/blockstore"
 	"github.com/forebay/forebay/system/worker/internal/peers"
 )
@@ -19,8 +20,8 @@ const maxPeerFetches = 4096
 type origin struct {
 	ancestors []string // in a broadcast tree; they replace the holders
 	only      string   // the address of a peer that is the only source
-	// inline makes the caller's own goroutine fetch the run, which saves growing a new stack.
-	inline bool
+	// stream is that of a prefetch. It is nil for a miss, which begins one when it needs the store.
+	stream *transfer.Stream
 }
 
 // fetchFromPeers fetches what it can of a run from other workers. It returns the pages that are
@@ -28,7 +29,7 @@ type origin struct {
 func (f *Fetcher) fetchFromPeers(
 	ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, from origin,
 ) (rest []*pageFetch) {
-	if from.only == "" { // Otherwise prefetchSlots limits the run.
+	if from.only == "" { // Otherwise the scheduler limits the run.
 		if !f.peerSlots.TryAcquire(ref.Mount, 1) {
 			return run
 		}
@@ -38,6 +39,7 @@ func (f *Fetcher) fetchFromPeers(
 	t := &peers.Transfer{File: m, Ref: ref, Next: run[0].key.start, End: run[len(run)-1].end}
 	t.Deliver = func(page *rpc.PageBuffer, cached bool) error {
 		run[0].cachedByPeer = cached
+		from.stream.Moved(len(page.Bytes()))
 		f.publish(ctx, m, ref, run[0], page)
 		run = run[1:]
 		return nil

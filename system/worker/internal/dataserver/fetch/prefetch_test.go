@@ -15,6 +15,10 @@ import (
 	"github.com/forebay/forebay/system/worker/tier"
 )
 
+func (f *fixture) prefetch(ctx context.Context, offset, length int64) (int64, error) {
+	return f.fetcher.Prefetch(ctx, fetch.Range{File: f.ref, Offset: offset, Length: length})
+}
+
 // cachedBytes returns how many bytes of the file are cached.
 func (f *fixture) cachedBytes() (n int64) {
 	f.Helper()
@@ -51,7 +55,7 @@ func testPrefetch(t *testing.T) {
 		{size, 10, 0, size},
 		{size - 1, 1 << 62, 0, size},
 	} {
-		n, err := f.fetcher.Prefetch(t.Context(), f.ref, test.offset, test.length)
+		n, err := f.prefetch(t.Context(), test.offset, test.length)
 		if held := f.cachedBytes(); err != nil || n != test.fetched || held != test.held {
 			t.Errorf("%d+%d: fetched %d, want %d; %d are held, want %d; %v",
 				test.offset, test.length, n, test.fetched, held, test.held, err)
@@ -65,14 +69,16 @@ func testPrefetch(t *testing.T) {
 	}
 }
 
-// TestPrefetchUsesLongRuns checks that Prefetch uses larger ranged reads than readers do.
-func TestPrefetchUsesLongRuns(t *testing.T) { testenv.Virtual(t, testPrefetchUsesLongRuns) }
+// TestPrefetchRunsInParallel checks that the ranged reads of one long range overlap.
+func TestPrefetchRunsInParallel(t *testing.T) { testenv.Virtual(t, testPrefetchRunsInParallel) }
 
-func testPrefetchUsesLongRuns(t *testing.T) {
+func testPrefetchRunsInParallel(t *testing.T) {
 	f := setup(t, 30*mib, nil)
-	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 30*mib); n != 30*mib || err != nil ||
-		f.ufs.opens.Load() != 1 {
-		t.Errorf("prefetched %d bytes with %d ranged reads, want one for all 30 MiB; %v", n, f.ufs.opens.Load(), err)
+	f.ufs.delay = time.Second
+	began := time.Now()
+	n, err := f.prefetch(t.Context(), 0, 30*mib)
+	if n != 30*mib || err != nil || f.ufs.opens.Load() != 4 || time.Since(began) != time.Second {
+		t.Errorf("prefetched %d bytes with %d ranged reads in %v; %v", n, f.ufs.opens.Load(), time.Since(began), err)
 	}
 }
 
@@ -87,7 +93,7 @@ func testConcurrentPrefetch(t *testing.T) {
 	var all sync.WaitGroup
 	for range 8 {
 		all.Go(func() {
-			if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); err != nil || f.cachedBytes() != size {
+			if _, err := f.prefetch(t.Context(), 0, size); err != nil || f.cachedBytes() != size {
 				t.Errorf("%d of %d bytes are held, %v", f.cachedBytes(), size, err)
 			}
 		})
@@ -110,65 +116,65 @@ func testPrefetchErrors(t *testing.T) {
 	f := setup(t, size, func(_ *fetch.Config, c *blockstore.Config) {
 		c.Tiers = []tier.Config{{Name: "MEM", Dir: "/mem", CapacityBytes: 6 * mib}}
 	})
-	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); !dfs.IsKind(err, dfs.ResourceExhausted) {
+	if n, err := f.prefetch(t.Context(), 0, size); !dfs.IsKind(err, dfs.ResourceExhausted) {
 		t.Errorf("range larger than the store: %d, %v", n, err)
 	}
-	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, -1, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := f.prefetch(t.Context(), -1, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("a negative offset: %v", err)
 	}
-	if _, err := f.fetcher.Prefetch(t.Context(), nil, 0, 5); !dfs.IsKind(err, dfs.InvalidArgument) {
+	if _, err := f.fetcher.Prefetch(t.Context(), fetch.Range{Length: 5}); !dfs.IsKind(err, dfs.InvalidArgument) {
 		t.Errorf("no file: %v", err)
 	}
 
 	f.ref.Version, f.ref.Fingerprint = 2, "another"
-	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.Stale) {
+	if _, err := f.prefetch(t.Context(), 0, 5); !dfs.IsKind(err, dfs.Stale) {
 		t.Errorf("stale fingerprint: %v", err)
 	}
 
 	f.ref.Version, f.ref.Persisted = 3, false
-	if _, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, 5); !dfs.IsKind(err, dfs.NotFound) {
+	if _, err := f.prefetch(t.Context(), 0, 5); !dfs.IsKind(err, dfs.NotFound) {
 		t.Errorf("unpersisted file: %v", err)
 	}
 }
 
-// firstPageStore serves reads at offset 0. It signals all other reads on a channel and blocks them.
-type firstPageStore struct {
+// lastPageStore hangs in all reads but those of the last page.
+type lastPageStore struct {
 	ufs.Store
-	asked chan struct{}
+	last int64
 }
 
-func (s firstPageStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
-	if offset == 0 {
+func (s lastPageStore) Open(ctx context.Context, path string, offset, length int64) (io.ReadCloser, error) {
+	if offset == s.last {
 		return s.Store.Open(ctx, path, offset, length)
 	}
-	s.asked <- struct{}{}
 	return hangingStore{}.Open(ctx, path, offset, length)
 }
 
-// TestPrefetchLeavesSlotsForReaders checks that with MaxFetches set to 4, Prefetch runs at most
-// three short ranges or one long range at a time, so that an ordinary read can still proceed.
-func TestPrefetchLeavesSlotsForReaders(t *testing.T) {
-	testenv.Virtual(t, testPrefetchLeavesSlotsForReaders)
-}
+// TestMissOvertakesPrefetches checks that a reader does not wait for a prefetch of its page that is
+// queued, and that a prefetch whose caller has left is not fetched later.
+func TestMissOvertakesPrefetches(t *testing.T) { testenv.Virtual(t, testMissOvertakesPrefetches) }
 
-func testPrefetchLeavesSlotsForReaders(t *testing.T) {
-	for _, test := range []struct{ ranges, pages int64 }{{3, 1}, {1, 32}} {
-		f := setup(t, 37*mib, func(c *fetch.Config, _ *blockstore.Config) { c.MaxFetches = 4 })
-		asked := make(chan struct{}, 8)
-		f.ufs.Store = firstPageStore{f.ufs.Store, asked}
+func testMissOvertakesPrefetches(t *testing.T) {
+	const size = 10 * mib
+	f := setup(t, size, func(c *fetch.Config, _ *blockstore.Config) { c.MaxRunBytes = mib })
+	f.ufs.Store = lastPageStore{f.ufs.Store, size - mib}
 
-		for i := range test.ranges {
-			go func() { _, _ = f.fetcher.Prefetch(t.Context(), f.ref, (4+i)*mib, test.pages*mib) }()
-			<-asked
-		}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	if _, err := f.prefetch(ctx, 0, size); !dfs.IsKind(err, dfs.DeadlineExceeded) || !f.fetcher.Backlogged(1) {
+		t.Fatalf("no prefetch is waiting: %v", err)
+	}
 
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		_, err := f.fetcher.Prefetch(ctx, f.ref, 36*mib, mib)
-		cancel()
-		if !dfs.IsKind(err, dfs.DeadlineExceeded) || int64(f.fetcher.InFlight()) != test.ranges*test.pages {
-			t.Fatalf("%+v: %d pages are in flight: %v", test, f.fetcher.InFlight(), err)
-		}
-		f.ok(fetch.Request{Length: 10})
+	began := time.Now()
+	f.ok(fetch.Request{Offset: size - mib, Length: mib})
+	opens := f.ufs.opens.Load()
+	if waited := time.Since(began); waited > 0 {
+		t.Errorf("the reader has waited for %v", waited)
+	}
+
+	time.Sleep(time.Hour)
+	if f.ufs.opens.Load() != opens || f.fetcher.Backlogged(1) {
+		t.Errorf("%d further requests were sent", f.ufs.opens.Load()-opens)
 	}
 }
 
@@ -179,7 +185,7 @@ func TestPrefetchLong(t *testing.T) { testenv.Virtual(t, testPrefetchLong) }
 func testPrefetchLong(t *testing.T) {
 	const size = 33*mib + 5
 	f := setup(t, size, nil)
-	if n, err := f.fetcher.Prefetch(t.Context(), f.ref, 0, size); n != size || err != nil {
+	if n, err := f.prefetch(t.Context(), 0, size); n != size || err != nil {
 		t.Fatalf("prefetched %d bytes: %v", n, err)
 	}
 	opens := f.ufs.opens.Load()

@@ -26,7 +26,6 @@ func testReadersAtRandom(t *testing.T) {
 	f := setup(t, size, func(fc *fetch.Config, bc *blockstore.Config) {
 		fc.MaxBytes = 6 * mib
 		fc.MaxRunBytes = 3 * mib
-		fc.MaxFetches = 3
 		bc.Tiers[0].CapacityBytes = 10 * mib
 	})
 

@@ -88,6 +88,12 @@ func (r *reader) run() error {
 // fromStore serves the next piece from the block store. If a persisted page cannot be read, it
 // counts as a miss and is fetched again.
 func (r *reader) fromStore() (hit bool, err error) {
+	if r.q.BeforeLookup != nil {
+		if err := r.q.BeforeLookup(r.next); err != nil {
+			return false, err
+		}
+	}
+
 	start, pageEnd := r.ref.PageSpan(r.next)
 	end := min(pageEnd, r.end)
 	buffer := rpc.NewPageBuffer(int(end - r.next))
@@ -244,7 +250,7 @@ func (r *reader) join(at, limit int64) {
 	r.f.mu.Unlock()
 
 	for _, run := range runs {
-		r.f.start(r.ctx, "fetch", r.q.File, r.ref, run, origin{ancestors: r.ancestors})
+		r.f.start(r.ctx, r.q.File, r.ref, run, origin{ancestors: r.ancestors})
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/snapshot"
 	"github.com/forebay/forebay/system/ufs"
+	"github.com/forebay/forebay/system/ufs/transfer"
 	"github.com/forebay/forebay/system/worker/blockstore"
 )
 
@@ -23,7 +24,9 @@ var (
 // fetch reads a run of contiguous pages from the under store with one ranged read. An error
 // fails only the remaining pages; earlier pages are valid because the fingerprint was checked when
 // the read was opened.
-func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch) {
+func (f *Fetcher) fetch(
+	ctx context.Context, m *proto.FileRef, ref *blockstore.Ref, run []*pageFetch, stream *transfer.Stream,
+) {
 	start, end := run[0].key.start, run[len(run)-1].end
 	body, err := f.open(ctx, m, start, end-start)
 	if err != nil {
@@ -32,9 +35,10 @@ func (f *Fetcher) fetch(ctx context.Context, m *proto.FileRef, ref *blockstore.R
 	}
 	defer func() { _ = body.Close() }()
 
+	counted := stream.Count(body)
 	for i, pf := range run {
 		buffer := rpc.NewPageBuffer(int(pf.end - pf.key.start))
-		if err := f.readFull(body, buffer.Bytes(), m, pf.key.start); err != nil {
+		if err := f.readFull(counted, buffer.Bytes(), m, pf.key.start); err != nil {
 			buffer.Free()
 			f.failRun(run[i:], err)
 			return

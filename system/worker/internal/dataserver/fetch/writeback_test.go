@@ -49,7 +49,7 @@ func testPrefetchDoesNotWaitForWriteBack(t *testing.T) {
 	h.Disk = disk
 	f := setupOn(t, h, short+long, nil)
 	for _, r := range []fetch.Request{{Length: short}, {Offset: short, Length: long}} {
-		if n, err := f.fetcher.Prefetch(t.Context(), f.ref, r.Offset, r.Length); n != r.Length ||
+		if n, err := f.prefetch(t.Context(), r.Offset, r.Length); n != r.Length ||
 			err != nil || f.ok(r) != n {
 			t.Errorf("prefetched %d of %d bytes, %v", n, r.Length, err)
 		}

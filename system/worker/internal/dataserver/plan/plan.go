@@ -28,6 +28,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/overload"
 	"github.com/forebay/forebay/system/proto"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // Limits of one worker. Users share the first two as overload.WithinShare describes.
@@ -53,9 +54,9 @@ const (
 	lagWindows = 2
 
 	// cleanUpSteps is the number of steps of an ended plan that are removed without unlocking.
-	cleanUpSteps  = 1024
-	fetchesAtOnce = 128     // from one under store
-	fetchBytes    = 8 << 20 // a larger block is fetched in pieces
+	cleanUpSteps     = 1024
+	maxQueuedFetches = 2048    // of one under store, whose scheduler decides how many run
+	fetchBytes       = 8 << 20 // a larger block is fetched in pieces
 	// minBlockBytes is what a block counts for at least, which bounds the blocks in a window.
 	minBlockBytes = 4 << 10
 	// jumpReads is the number of consecutive reads beyond the window, and near each other, that
@@ -72,14 +73,17 @@ type Cache interface {
 	SetFinished(block dfs.BlockID)
 }
 
-// FetchFunc caches a range of a file.
-type FetchFunc func(ctx context.Context, file *proto.FileRef, offset, length int64) (fetched int64, err error)
+// Fetcher is the worker's fetch.Fetcher.
+type Fetcher interface {
+	Prefetch(context.Context, fetch.Range) (fetched int64, err error)
+	Backlogged(dfs.MountID) bool
+}
 
 // Planner holds the plans of one worker. It is safe for concurrent use.
 type Planner struct {
 	h       host.Host
 	cache   Cache
-	fetch   FetchFunc
+	fetcher Fetcher
 	ctx     context.Context
 	cancel  context.CancelFunc
 	runners *host.Group
@@ -150,10 +154,10 @@ func (p *plan) before(i int) int64 {
 }
 
 // New returns a Planner without plans. The caller must close it.
-func New(h host.Host, cache Cache, fetch FetchFunc) *Planner {
+func New(h host.Host, cache Cache, fetcher Fetcher) *Planner {
 	p := &Planner{
-		h: h, cache: cache, fetch: fetch, runners: host.NewGroup(h, 0), fetches: host.NewGroup(h, 0),
-		slots: overload.NewBulkhead[uint64](h, fetchesAtOnce),
+		h: h, cache: cache, fetcher: fetcher, runners: host.NewGroup(h, 0), fetches: host.NewGroup(h, 0),
+		slots: overload.NewBulkhead[uint64](h, maxQueuedFetches),
 		plans: map[uint64]*plan{}, uses: map[dfs.BlockID][]use{},
 		plansByUser: overload.Counts{}, blocksByUser: overload.Counts{},
 	}
@@ -331,8 +335,8 @@ func (p *Planner) complete(pl *plan, i int, bytes int64, cached bool) {
 	}
 
 	pl.spreadBytes = max(pl.spreadBytes, pl.behind(i))
-	// While the fetches are at their limit, a larger window would take space and gain nothing.
-	if !cached && pl.steps[i].requested && !p.slots.Full(pl.steps[i].file.MountId) {
+	// While fetches wait for the scheduler, a larger window would take space and gain nothing.
+	if !cached && pl.steps[i].requested && !p.fetcher.Backlogged(dfs.MountID(pl.steps[i].file.MountId)) {
 		pl.waitedBytes += bytes
 	}
 
@@ -466,7 +470,9 @@ func (p *Planner) startFetches(s step) {
 
 		_ = p.fetches.Go(p.ctx, "fetch-planned", func() error { // A group without a limit never refuses.
 			defer p.slots.Release(s.file.MountId, 1)
-			_, _ = p.fetch(p.ctx, s.file, offset, min(fetchBytes, start+length-offset))
+			_, _ = p.fetcher.Prefetch(p.ctx, fetch.Range{
+				File: s.file, Offset: offset, Length: min(fetchBytes, start+length-offset), Purpose: fetch.Plan,
+			})
 			return nil
 		})
 	}

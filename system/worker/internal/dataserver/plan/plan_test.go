@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/proto"
 	"github.com/forebay/forebay/system/testenv"
+	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
 // emptyCache is a cache that keeps nothing.
@@ -17,12 +18,16 @@ func (emptyCache) CapacityBytes() int64          { return 1 << 30 }
 func (emptyCache) SetNextUse(dfs.BlockID, int64) {}
 func (emptyCache) SetFinished(dfs.BlockID)       {}
 
+type idleFetcher struct{}
+
+func (idleFetcher) Prefetch(context.Context, fetch.Range) (int64, error) { return 0, nil }
+func (idleFetcher) Backlogged(dfs.MountID) bool                          { return false }
+
 // TestPlansPerUser checks that a user with many plans leaves plans and half the window to another.
 func TestPlansPerUser(t *testing.T) { testenv.Virtual(t, testPlansPerUser) }
 
 func testPlansPerUser(t *testing.T) {
-	fetch := func(context.Context, *proto.FileRef, int64, int64) (int64, error) { return 0, nil }
-	p := New(host.NewReal(), emptyCache{}, fetch)
+	p := New(host.NewReal(), emptyCache{}, idleFetcher{})
 	defer p.Close()
 
 	announce := func(user string, id uint64) error {
