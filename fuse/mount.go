@@ -222,7 +222,8 @@ func newMounted(c *client.Client, o Options) *Mounted {
 
 	stagingDir := staging.New(cfg.Host, o.StagingDir, o.StagingBytes, m.state)
 	if o.YieldDiskSpace != nil {
-		stagingDir.ShareDisk(o.YieldDiskSpace, staging.DefaultMemoryBytes)
+		memoryBytes := min(staging.DefaultMemoryBytes, host.MemoryBytes(cfg.Host)/stagingMemoryShare)
+		stagingDir.ShareDisk(o.YieldDiskSpace, memoryBytes)
 	}
 
 	fs := general.New(general.Config{

@@ -14,6 +14,7 @@ import (
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/fuseclient"
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/metrics"
 	"github.com/forebay/forebay/system/snapshot"
 )
@@ -33,6 +34,8 @@ const (
 	DefaultStagingBytes  = 64 << 30
 	DefaultMetadataBytes = 1 << 30
 	MinMetadataBytes     = 1 << 20
+	metadataMemoryShare  = 4
+	stagingMemoryShare   = 8
 	// DefaultPassthroughMinBytes is the size below which reading a file into the page cache costs
 	// little more than setting up passthrough.
 	DefaultPassthroughMinBytes = 4 << 20
@@ -103,7 +106,12 @@ func DefaultProfile(root dfs.Path) Profile {
 }
 
 // ClientMetadataBytes returns the part of Options.MetadataBytes that is for the client's cache.
-func ClientMetadataBytes(total int64) int64 { return cmp.Or(total, DefaultMetadataBytes) / 2 }
+func ClientMetadataBytes(total int64) int64 { return cmp.Or(total, defaultMetadataBytes()) / 2 }
+
+// defaultMetadataBytes lowers DefaultMetadataBytes for a process with little memory.
+func defaultMetadataBytes() int64 {
+	return min(DefaultMetadataBytes, host.MemoryBytes(nil)/metadataMemoryShare)
+}
 
 // withDefaults validates o and fills in the defaults.
 func (o Options) withDefaults() (Options, error) {
@@ -117,7 +125,7 @@ func (o Options) withDefaults() (Options, error) {
 			"unknown profile: use %s or %s", General, Dataset)
 	}
 
-	o.MetadataBytes = cmp.Or(o.MetadataBytes, DefaultMetadataBytes)
+	o.MetadataBytes = cmp.Or(o.MetadataBytes, defaultMetadataBytes())
 	if o.MetadataBytes < MinMetadataBytes {
 		return o, dfs.Errorf(dfs.InvalidArgument, "mount", "",
 			"%d bytes are too little memory for metadata: allow at least 1MiB", o.MetadataBytes)

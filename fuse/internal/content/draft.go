@@ -102,6 +102,11 @@ func (f *File) prepareChange(keep int64) (*draft, error) {
 func (f *File) stage(keep int64) (*draft, error) {
 	o, s := f.open, f.BaseStatus()
 	if o.draft == nil {
+		if err := f.env.Staging.CheckDescriptors(); err != nil {
+			f.env.Log.Warn("a file cannot be staged", "error", err)
+			return nil, err
+		}
+
 		content, err := f.copyOf(s, o.base, keep)
 		if err != nil {
 			return nil, err

@@ -155,14 +155,17 @@ func (f *File) Open(r OpenRequest) (*Handle, error) {
 
 	// Appends bypass the kernel's pages. The kernel would put them at the end that it knows, and
 	// split them at a page that it lacks. Another client's append could then land between the
-	// parts.
-	h.appends = h.writable && r.Flags&syscall.O_APPEND != 0 && (!h.readable || f.env.CanMapDirect())
+	// parts. A handle that only writes bypasses them too, because filling them costs as much as
+	// staging the data.
+	h.direct = h.writable && (!h.readable || (r.Flags&syscall.O_APPEND != 0 && f.env.CanMapDirect()))
 
 	if !f.addToOpenFile(h, r) {
 		if err := f.openExclusively(h, r); err != nil {
 			return nil, err
 		}
 	}
+
+	f.notePageUse(h)
 
 	// The kernel may serve the reads without contacting a worker. For a small file, the close
 	// tells.

@@ -21,7 +21,7 @@ type Handle struct {
 	backingID int32 // not 0 if the kernel has opened the backing file
 	// Reads and writes bypass the kernel's pages if either of these is set.
 	otherNode bool // it was not opened through the node that has the pages; see File.checkNode
-	appends   bool // it was opened with O_APPEND; see File.Open
+	direct    bool // it only writes, or appends; see File.Open
 
 	wrote       bool // it has made some of the unflushed changes; guarded by File.changing
 	interrupted atomic.Bool
@@ -49,10 +49,10 @@ func (h *Handle) readsAndWrites() bool { return h.readable && h.writable }
 func (h *Handle) readsOnly() bool { return h.readable && !h.writable }
 
 // mayFollow reports whether the handle can read the appends of other handles, and makes none.
-func (h *Handle) mayFollow() bool { return h.readable && !h.appends }
+func (h *Handle) mayFollow() bool { return h.readable && !h.direct }
 
 // Direct reports whether the kernel sends each read and write as a request.
-func (h *Handle) Direct() bool { return h.otherNode || h.appends }
+func (h *Handle) Direct() bool { return h.otherNode || h.direct }
 
 func (h *Handle) writesPages() bool { return h.writable && !h.Direct() }
 

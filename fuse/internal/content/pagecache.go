@@ -38,6 +38,10 @@ type pageCache struct {
 	// beforeWrite is reported like heldStatus during a write that bypasses the pages.
 	beforeWrite *dfs.FileStatus
 
+	// bare is set if the kernel has no pages from bareFrom on, and no handle can bring any.
+	bare     bool
+	bareFrom int64
+
 	// invalidations counts the invalidations that have begun, and invalidating those that still
 	// run.
 	invalidations, invalidating uint64
@@ -78,14 +82,33 @@ func (f *File) markPagesLocked(offset int64, before *dfs.FileStatus, old staging
 // old length is reported until the pages have been dropped. The caller must call dropOutdatedPages
 // before it replies. Until then the kernel starts no other write through the same node. changing is
 // held.
-func (f *File) bypassPages(offset int64, write func() error) error {
+//
+// With knownLength, the kernel takes the right length from the write. If it has no pages there, it
+// then needs no notification, which would cost more than a short write.
+func (f *File) bypassPages(offset int64, knownLength bool, write func() error) error {
 	p := &f.pages
 	f.update(func() { p.beforeWrite = f.reportedLocked() })
+
 	defer f.update(func() {
-		f.markPagesLocked(offset, p.beforeWrite, staging.Content{})
-		p.heldStatus, p.beforeWrite = p.beforeWrite, nil
+		if !knownLength || !p.bare || offset < p.bareFrom || p.marks != p.drops {
+			f.markPagesLocked(offset, p.beforeWrite, staging.Content{})
+			p.heldStatus = p.beforeWrite
+		}
+		p.beforeWrite = nil
 	})
 	return write()
+}
+
+// notePageUse must be called when h has been added to the file, before the kernel has it.
+func (f *File) notePageUse(h *Handle) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if p := &f.pages; h.readable {
+		p.bare = false
+	} else if len(f.handles) == 1 && f.reportedLocked().Length == 0 {
+		p.bare, p.bareFrom = true, 0
+	}
 }
 
 // overwrittenRange is what a file had at an offset before a write.
@@ -166,6 +189,8 @@ func (f *File) dropPagesOnce() {
 	node := f.node.ID
 	marks := p.marks
 	offset := p.dropFrom
+	p.bare = !p.grown && !slices.ContainsFunc(f.handles, func(h *Handle) bool { return h.readable })
+	p.bareFrom = offset
 	f.mu.Unlock()
 
 	f.invalidatePages(node, offset)
@@ -191,6 +216,7 @@ func (f *File) dropPagesOnce() {
 		f.invalidateBackingAttributes()
 	}
 	if extends {
+		f.update(func() { p.bare = false })
 		f.extendKernelLength(node, status.Length)
 	}
 }

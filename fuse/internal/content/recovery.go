@@ -69,7 +69,7 @@ func (h *Handle) Kind() recovery.Kind { return recovery.KindFileHandle }
 
 // Code implements handle.Handle.
 func (h *Handle) Code(c *recovery.Codec) {
-	c.Flags(&h.readable, &h.writable, &h.otherNode, &h.appends, &h.holdsLocks)
+	c.Flags(&h.readable, &h.writable, &h.otherNode, &h.direct, &h.holdsLocks)
 	c.AtomicFlag(&h.failed)
 	recovery.Int(c, &h.backingID)
 }

@@ -78,7 +78,7 @@ func (h *Handle) Write(in *fuse.WriteIn, p []byte) error {
 		}
 		if h.Direct() {
 			f.keepOverwritten(offset, len(p))
-			return f.bypassPages(min(offset, d.copy.Length()), write)
+			return f.bypassPages(min(offset, d.copy.Length()), !h.otherNode, write)
 		}
 
 		raced := handle.IsResent(&in.InHeader) || pagesDropped()
@@ -143,7 +143,7 @@ func (h *Handle) appendOnce(request *fuse.InHeader, p []byte, kernelEnd int64, p
 	}
 
 	if h.Direct() {
-		err = f.bypassPages(min(kernelEnd, end), write)
+		err = f.bypassPages(min(kernelEnd, end), false, write)
 	} else {
 		err = write()
 	}

@@ -110,7 +110,7 @@ type loop struct {
 }
 
 func newLoop(device syscall.RawConn, handle handler, log *slog.Logger, onDisconnect func()) *loop {
-	cores := min(runtime.NumCPU(), 16)
+	cores := min(runtime.GOMAXPROCS(0), 16)
 	return &loop{
 		device: device, handle: handle, log: log, onDisconnect: onDisconnect,
 		busyReaders: max(cores/2, 1), maxReaders: cores + 1,

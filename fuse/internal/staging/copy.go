@@ -70,6 +70,7 @@ func (d *Dir) NewCopy(length int64) (*Copy, error) {
 
 	c := &Copy{dir: d, file: f, length: length, gaps: sparse.Gaps{}.With(sparse.Gap{End: length, Remote: true})}
 	c.references.Store(1)
+	d.copies.Add(1)
 	return c, nil
 }
 
@@ -86,6 +87,7 @@ func (c *Copy) Release() {
 		return
 	}
 
+	defer c.dir.copies.Add(-1)
 	if c.preserved.Load() {
 		_ = c.file.Close()
 		return
@@ -485,6 +487,7 @@ func (d *Dir) Reopen(r Record) (*Copy, error) {
 	}
 
 	length := min(info.Size(), r.length)
+	d.copies.Add(1)
 	c := &Copy{dir: d, file: f, length: length, gaps: r.gaps.Without(length, math.MaxInt64)}
 	c.references.Store(1)
 	d.Adjust(c.StoredBytes())

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
@@ -34,6 +35,8 @@ const (
 	// reservedDiskBytes is the free space of the disk below which the directory counts as tight.
 	// Other programs need some, and so do the servers of a mount that runs its own.
 	reservedDiskBytes = 128 << 20
+	// descriptorShare is the part of the process's descriptors for copies. Flushing them needs others.
+	descriptorShare = 2
 )
 
 // maxSpareFiles bounds the empty files that are kept for reuse. When an archive is unpacked,
@@ -47,12 +50,14 @@ type Dir struct {
 	Path  string
 	Limit int64 // in bytes
 
-	host   host.Host
-	disk   vfs.FS
-	state  *recovery.State
-	used   atomic.Int64 // the bytes that are reserved
-	unsent unsentFiles
-	shared *sharedDisk // nil unless ShareDisk was called
+	host      host.Host
+	disk      vfs.FS
+	state     *recovery.State
+	used      atomic.Int64 // the bytes that are reserved
+	copies    atomic.Int64
+	maxCopies int64
+	unsent    unsentFiles
+	shared    *sharedDisk // nil unless ShareDisk was called
 
 	session sessionFile
 
@@ -121,6 +126,7 @@ func Prepare(path string) (string, error) {
 // New returns the staging directory at path on h's disk, which must exist. state may be nil.
 func New(h host.Host, path string, limitBytes int64, state *recovery.State) *Dir {
 	d := &Dir{Path: path, Limit: limitBytes, host: h, disk: disk.Of(h), state: state, lastID: state.Sequence()}
+	d.maxCopies = host.Descriptors(nil) / descriptorShare
 	d.allowCleanup = func() {}
 	if d.disk == disk.Real {
 		d.keepFromCleanup()
@@ -149,6 +155,15 @@ func (d *Dir) Reserve(delta int64) error {
 			return nil
 		}
 	}
+}
+
+// CheckDescriptors returns ENFILE if no further file should get a copy.
+func (d *Dir) CheckDescriptors() error {
+	if d.copies.Load() < d.maxCopies {
+		return nil
+	}
+	return fmt.Errorf("%d files are being changed: close some, or raise the mount's ulimit -n: %w",
+		d.maxCopies, syscall.ENFILE)
 }
 
 // IsFull reports whether err says that the staging space or its disk is full, rather than a store.

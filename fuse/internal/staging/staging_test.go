@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 
 	"github.com/forebay/forebay/fuse/internal/recovery"
@@ -263,5 +264,24 @@ func TestDefaultIsTaken(t *testing.T) {
 	first, err := Prepare("")
 	if second, _ := Prepare(""); err != nil || first != second {
 		t.Errorf("got %q and then %q: %v", first, second, err)
+	}
+}
+
+func TestCopiesLeaveDescriptorsForFlushing(t *testing.T) {
+	d := New(host.NewReal(), t.TempDir(), 1<<20, nil)
+	defer d.Close()
+	d.maxCopies = 1
+
+	c, err := d.NewCopy(0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := d.CheckDescriptors(); !errors.Is(err, syscall.ENFILE) {
+		t.Errorf("at the limit: %v, want ENFILE", err)
+	}
+
+	c.Release()
+	if err := d.CheckDescriptors(); err != nil {
+		t.Errorf("after a release: %v", err)
 	}
 }
