@@ -37,6 +37,7 @@ import (
 // all processes on a machine.
 type Config struct {
 	Log      Log      `yaml:"log"`
+	Memory   Memory   `yaml:"memory"`
 	Tracing  Tracing  `yaml:"tracing"`
 	Security Security `yaml:"security"`
 	Locality Locality `yaml:"locality"`
@@ -51,6 +52,11 @@ type Config struct {
 type Log struct {
 	Level  string `yaml:"level" doc:"minimum log level: debug, info, warn or error"`
 	Format string `yaml:"format" doc:"log format: text or json"`
+}
+
+// Memory limits a process's memory. Its buffers and caches get shares of that.
+type Memory struct {
+	Limit Size `yaml:"limit" doc:"memory for the whole process, at least 256MiB; 0 follows its cgroup, or else the machine"`
 }
 
 // Tracing configures the export of OpenTelemetry traces.
@@ -379,7 +385,7 @@ func Default() *Config {
 			Masters: []string{"127.0.0.1:19998"}, ReadType: "CACHE", Consistency: "linearizable",
 			WriteType:   "CACHE_THROUGH",
 			Replication: Replication{Durable: 1}, Timeout: 30 * time.Second, KeepAlive: 30 * time.Second,
-			ReadAhead: 128 << 20, ReadBuffers: 512 << 20, Local: true, Prefetch: true,
+			ReadAhead: 2 << 30, ReadBuffers: 512 << 20, Local: true, Prefetch: true,
 		},
 	}
 }

@@ -209,7 +209,7 @@ func (l *loader) environment(environ map[string]string) error {
 func inSection(name string) bool {
 	for _, section := range []string{
 		"FOREBAY_LOG_", "FOREBAY_MASTER_", "FOREBAY_WORKER_", "FOREBAY_EXECUTOR_", "FOREBAY_CLIENT_",
-		"FOREBAY_GATEWAY_", "FOREBAY_SECURITY_", "FOREBAY_TRACING_", "FOREBAY_LOCALITY_",
+		"FOREBAY_GATEWAY_", "FOREBAY_SECURITY_", "FOREBAY_TRACING_", "FOREBAY_LOCALITY_", "FOREBAY_MEMORY_",
 	} {
 		if strings.HasPrefix(name, section) {
 			return true

@@ -28,6 +28,8 @@ func sample(f field) (text, shown string) {
 		return "whole-file", "whole-file"
 	case "worker.pack.threshold":
 		return "64KiB", "64KiB"
+	case "memory.limit":
+		return "1024 MiB", "1GiB"
 	case "worker.eviction":
 		return "sieve", "sieve"
 	case "client.writetype":

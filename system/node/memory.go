@@ -1,7 +1,6 @@
 package node
 
 import (
-	"math"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -31,8 +30,9 @@ func tuneMemory(c *config.Master) {
 	} else {
 		afterCollection(&gcSentinel{percent: masterGCPercent})
 	}
-	if debug.SetMemoryLimit(-1) == math.MaxInt64 {
-		debug.SetMemoryLimit(2*int64(c.Metadata.Cache.Size+c.Metadata.Cache.Blocks) + masterRestBytes)
+	if os.Getenv("GOMEMLIMIT") == "" {
+		wanted := 2*int64(c.Metadata.Cache.Size+c.Metadata.Cache.Blocks) + masterRestBytes
+		debug.SetMemoryLimit(min(wanted, debug.SetMemoryLimit(-1)))
 	}
 }
 

@@ -38,6 +38,7 @@ func StartPrivateCluster(ctx context.Context, h host.Host, cfg PrivateConfig) (*
 func (c *Cluster) startPrivate(private PrivateConfig) error {
 	const anyPort = "127.0.0.1:0"
 	cfg := config.Default()
+	fitMemory(cfg, privateCacheShare)
 	cfg.Security.Private = true
 	cfg.Security.Rate = 0 // There are no other users to protect.
 	cfg.Master.Address = anyPort
@@ -65,7 +66,7 @@ func (c *Cluster) startPrivate(private PrivateConfig) error {
 		{Name: "SSD", Dir: filepath.Join(w.Dir, "ssd"), Capacity: config.Size(private.CapacityBytes)},
 	}
 
-	started, err := StartWorker(c.h, &workerCfg, private.Log.With("node", "worker"), private.Drivers)
+	started, err := startWorker(c.h, &workerCfg, private.Log.With("node", "worker"), private.Drivers, true)
 	if err != nil {
 		return err
 	}

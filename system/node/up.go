@@ -296,6 +296,7 @@ func (c *Cluster) awaitLeader() error {
 // config returns the configuration that all servers share.
 func (c *Cluster) config() *config.Config {
 	cfg := config.Default()
+	fitMemory(cfg, privateCacheShare)
 	cfg.Security.Secrets, cfg.Security.Audit = filepath.Join(c.Dir, pki.SecretsKeyFile), filepath.Join(c.Dir, "audit")
 	cfg.Security.Exported = c.exported
 	return cfg

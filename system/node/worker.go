@@ -44,6 +44,7 @@ type Worker struct {
 	client   *client.Client // for jobs and for reading from other workers
 	jobs     *executor.Executor
 	drain    config.Drain
+	oneMount bool
 	stop     once
 }
 
@@ -67,7 +68,14 @@ func RunWorker(ctx context.Context, h host.Host, cfg *config.Config, log *slog.L
 // StartWorker recovers a worker's tiers and starts serving. It needs no master, and registers with
 // one in the background. Recovery has no timeout; clients that connect wait until it is done. On
 // error, all ports and files are released.
-func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (_ *Worker, err error) {
+func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers) (*Worker, error) {
+	return startWorker(h, cfg, log, d, false)
+}
+
+// startWorker implements StartWorker. oneMount is dataserver.Config.OneMount.
+func startWorker(
+	h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Drivers, oneMount bool,
+) (_ *Worker, err error) {
 	if err := checkWorkerFormat(h, &cfg.Worker); err != nil {
 		return nil, err
 	}
@@ -93,7 +101,7 @@ func StartWorker(h host.Host, cfg *config.Config, log *slog.Logger, d drivers.Dr
 		return nil, dfs.Errorf(dfs.Unavailable, "start worker", c.Address, "%v", err)
 	}
 
-	w := &Worker{h: h, server: server, security: secure, monitor: monitor, drain: c.Drain}
+	w := &Worker{h: h, server: server, security: secure, monitor: monitor, drain: c.Drain, oneMount: oneMount}
 	requests := monitor.Metrics.Part("worker").Requests("RPCs, each of which may be a whole stream", kindResults)
 
 	if err := w.open(cfg, newStoreOpener(h, d, monitor.Metrics), log); err != nil {
@@ -142,6 +150,7 @@ func (w *Worker) open(cfg *config.Config, stores *storeOpener, log *slog.Logger)
 		PositionInterval: positionInterval, ConvertTier: format0.ConvertTier,
 	})
 
+	settings.Data.OneMount = w.oneMount
 	if cfg.Security.Private { // A shared leader must not get a request for each miss in a snapshot.
 		settings.Fetch.ReadLive = wiring.ReadLive(w.h, w.client)
 	}

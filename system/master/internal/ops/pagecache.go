@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/proto"
@@ -15,6 +16,7 @@ import (
 // Limits of a pageCache, which then holds the listings of about 1.5 million files.
 const (
 	maxPageBytes      = 256 << 20
+	pageMemoryShare   = 16
 	pageOverheadBytes = 512
 )
 
@@ -121,7 +123,7 @@ func (c *pageCache) put(key pageKey, p *page) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	if c.newer == nil || c.newerBytes >= maxPageBytes/2 {
+	if c.newer == nil || int64(c.newerBytes) >= min(maxPageBytes, host.MemoryBytes(nil)/pageMemoryShare)/2 {
 		c.newer, c.older, c.newerBytes = map[pageKey]*page{}, c.newer, 0
 	}
 	if replaced := c.newer[key]; replaced != nil {

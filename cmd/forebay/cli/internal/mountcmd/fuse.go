@@ -103,7 +103,7 @@ func Command(
 	con *console.Console, conf *settings.Loader, dialer *connection.Dialer, h host.Host, commandLine []string,
 ) *cobra.Command {
 	var o fuse.Options
-	var stagingSize, metadataSize, passthroughMinSize string
+	var stagingSize, metadataSize, memoryLimit, passthroughMinSize string
 	var endpoint config.HTTP
 	var store storeFlags
 	root := "/"
@@ -160,9 +160,15 @@ func Command(
 				return err
 			}
 
+			keys := map[string]config.Flag{}
 			if writeBack {
-				flag := config.Flag{Name: "--write-back", Value: dfs.WriteAsyncThrough.String()}
-				if _, err := conf.Load(map[string]config.Flag{"client.writetype": flag}); err != nil {
+				keys["client.writetype"] = config.Flag{Name: "--write-back", Value: dfs.WriteAsyncThrough.String()}
+			}
+			if memoryLimit != "" {
+				keys["memory.limit"] = config.Flag{Name: "--memory-limit", Value: memoryLimit}
+			}
+			if len(keys) > 0 {
+				if _, err := conf.Load(keys); err != nil {
 					return err
 				}
 			}
@@ -233,7 +239,9 @@ func Command(
 	f.StringVar(&profile, "profile", profile,
 		"general (read-write) or dataset (read-only, faster for small files) (default general; see above)")
 	f.StringVar(&metadataSize, "metadata-size", "",
-		"maximum `size` of the memory for known files, about 400 bytes each (default 1GiB)")
+		"maximum `size` of the memory for known files, about 400 bytes each (default 1GiB, or a quarter of the memory)")
+	f.StringVar(&memoryLimit, "memory-limit", "",
+		"`size` of the memory for the whole daemon, at least 256MiB (default that of its cgroup or the machine)")
 	f.BoolVar(&o.ReadOnly, "read-only", false, "reject all changes")
 	f.BoolVar(&writeBack, "write-back", false,
 		"let close and fsync return once the cache has the file, and upload it afterwards (ASYNC_THROUGH)")
@@ -351,6 +359,13 @@ type daemon struct {
 
 // run serves the mount until it ends, and tells `forebay umount` the outcome.
 func (d *daemon) run(ctx context.Context, store storeFlags) error {
+	loaded, err := d.conf.Load(nil)
+	if err != nil {
+		d.control.Close(err)
+		return err
+	}
+
+	node.LimitProcess(loaded.Config)
 	if store.uri != "" {
 		err := d.serveStore(ctx, store)
 		d.control.Close(err)
@@ -484,7 +499,7 @@ func (d *daemon) serve(ctx context.Context, source string, watch func(context.Co
 	}
 
 	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(runtime.NumCPU() + blockedThreads)
+		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + blockedThreads)
 	}
 
 	ignoreRepeatedSIGTERM()

@@ -91,6 +91,8 @@ ones. 'forebay config show --origin' lists them all.`,
 			if err != nil {
 				return err
 			}
+
+			node.LimitProcess(loaded.Config)
 			return run(cmd.Context(), h, loaded.Config, log)
 		},
 	}
@@ -129,6 +131,7 @@ resume it.`,
 				return err
 			}
 			cfg.Log, cfg.Out = log, con.Out
+			node.LimitProcess(config.Default())
 			return node.Up(cmd.Context(), h, cfg)
 		},
 	}
