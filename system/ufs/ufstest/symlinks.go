@@ -1,6 +1,7 @@
 package ufstest
 
 import (
+	"errors"
 	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -15,8 +16,21 @@ func (f *fixture) hasSymlinks() bool {
 	return f.notApplicable == ""
 }
 
+// symlink creates a link. If an injected fault hides the outcome, it tries again.
 func (f *fixture) symlink(path, target string) error {
-	return ufs.Symlink(f.ctx, f.s, path, target, ufs.Attributes{})
+	create := func() error { return ufs.Symlink(f.ctx, f.s, path, target, ufs.Attributes{}) }
+	if !f.o.Retried {
+		return create()
+	}
+
+	_, before := f.s.Stat(f.ctx, path)
+	err := create()
+	for errors.Is(err, ufs.ErrOutcomeUnknown) {
+		if err = create(); dfs.IsKind(err, dfs.AlreadyExists) && dfs.IsKind(before, dfs.NotFound) {
+			return nil
+		}
+	}
+	return err
 }
 
 // wantSymlink checks that a lookup and every kind of listing show a link at path, or a file if
