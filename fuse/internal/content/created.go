@@ -51,7 +51,7 @@ func (f *File) holdName(w *client.Writer) {
 	f.open.name.session = f.env.noteSession()
 
 	// Without staging space, the first write reports that. Another open may have come first.
-	if d, err := f.stage(0); err == nil && !d.flusher.HasWrite() && f.isProvisional() {
+	if d, err := f.stageIfRoom(0); err == nil && !d.flusher.HasWrite() && f.isProvisional() {
 		d.flusher.Created(w)
 	} else {
 		f.env.Host.Go("fuse abort", w.Abort)

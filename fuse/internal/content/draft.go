@@ -79,7 +79,7 @@ func (f *File) prepareChange(keep int64) (*draft, error) {
 
 	ctx := context.Background()
 	for round := 1; ; round++ {
-		d, err := f.stage(keep)
+		d, err := f.stageIfRoom(keep)
 		if !dfs.IsKind(err, dfs.Stale) || round == flush.MaxRounds {
 			return d, err
 		}
@@ -98,15 +98,21 @@ func (f *File) prepareChange(keep int64) (*draft, error) {
 	}
 }
 
-// stage is like prepareChange, but never changes the base. changing is held.
-func (f *File) stage(keep int64) (*draft, error) {
-	o, s := f.open, f.BaseStatus()
-	if o.draft == nil {
+// stageIfRoom is stage for a change that may still be refused. changing is held.
+func (f *File) stageIfRoom(keep int64) (*draft, error) {
+	if f.open.draft == nil {
 		if err := f.env.Staging.CheckDescriptors(); err != nil {
 			f.env.Log.Warn("a file cannot be staged", "error", err)
 			return nil, err
 		}
+	}
+	return f.stage(keep)
+}
 
+// stage is like prepareChange, but never changes the base. changing is held.
+func (f *File) stage(keep int64) (*draft, error) {
+	o, s := f.open, f.BaseStatus()
+	if o.draft == nil {
 		content, err := f.copyOf(s, o.base, keep)
 		if err != nil {
 			return nil, err

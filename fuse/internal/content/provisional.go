@@ -102,7 +102,7 @@ func (f *File) renewName() {
 	f.env.Host.Go("fuse renew", func() {
 		defer f.unlock()
 
-		if _, err := f.stage(0); err != nil { // Only a draft can hold the write.
+		if _, err := f.stageIfRoom(0); err != nil { // Only a draft can hold the write.
 			return
 		}
 
