@@ -25,6 +25,7 @@ type Lane struct {
 	running int // the streams of tasks
 	urgent  int // the streams of Begin
 	waiting int
+	large   int           // the whole units in the buffers of the waiting tasks
 	flows   map[any]*flow // those with unfinished tasks
 	turns   list.List     // of *flow; those with waiting tasks, in the order in which they are served
 }
@@ -41,6 +42,8 @@ type Task struct {
 	// Run makes the transfer. It is always called, and must return soon if that is no longer wanted.
 	Run func(*Stream)
 }
+
+func (t Task) units() int { return int(t.BufferBytes / unitBytes) }
 
 type flow struct {
 	key     any
@@ -93,6 +96,7 @@ func (l *Lane) Submit(t Task) {
 
 	f.tasks = append(f.tasks, t)
 	l.waiting++
+	l.large += t.units()
 	if f.turn == nil {
 		f.turn = l.turns.PushBack(f)
 	}
@@ -112,9 +116,13 @@ func (l *Lane) allowed() int { return max(l.width.limit-l.urgent, minWidth, len(
 // account tells l.width about the time since the last call. It must be called before each change of
 // the counts. l.mu must be held.
 func (l *Lane) account(p progress) {
-	l.width.observe(l.h.Now(), observation{
+	o := observation{
 		streams: l.running + l.urgent, progress: p, backlog: l.waiting > 0, excess: l.running > l.allowed(),
-	})
+	}
+	if l.large == 0 {
+		o.misses = l.urgent
+	}
+	l.width.observe(l.h.Now(), o)
 }
 
 // next returns the flow whose task may begin, or nil. l.mu must be held.
@@ -137,6 +145,7 @@ func (l *Lane) take(f *flow) (t Task) {
 	}
 
 	l.waiting--
+	l.large -= t.units()
 	l.running++
 	f.running++
 	return t

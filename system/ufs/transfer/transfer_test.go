@@ -153,6 +153,46 @@ func TestWidthFollowsTheLink(t *testing.T) {
 	})
 }
 
+func TestSmallTasksInheritTheStreamsOfMisses(t *testing.T) {
+	for bufferBytes, want := range map[int64]int{100e3: 100, mib: 4} {
+		run(t, nil, func(h host.Host, s *transfer.Scheduler) {
+			end := h.NewEvent()
+			defer end.Set()
+			for range 200 {
+				s.Down.Submit(transfer.Task{
+					BufferBytes: bufferBytes, Run: func(*transfer.Stream) { _ = end.Wait(context.Background()) },
+				})
+			}
+
+			var misses []*transfer.Stream
+			for range 100 {
+				miss, _ := s.Down.Begin(t.Context())
+				misses = append(misses, miss)
+			}
+
+			during := s.Down.Stats().Streams - len(misses)
+			for _, miss := range misses {
+				miss.End()
+			}
+			if after := s.Down.Stats().Streams; during > 4 || after != want {
+				t.Errorf("%d tasks of %d bytes ran beside the misses, and %d after them", during, bufferBytes, after)
+			}
+		})
+	}
+}
+
+func TestLargeFilesAfterSmallOnesNarrow(t *testing.T) {
+	run(t, nil, func(h host.Host, s *transfer.Scheduler) {
+		l := &link{latency: 100 * time.Millisecond, stream: 90e6, total: 20e6, requestBytes: 20e3}
+		_, small := l.use(h, s.Down, 10*time.Second, 10*time.Second)
+
+		l.requestBytes = 8 * mib
+		if _, large := l.use(h, s.Down, 2*time.Minute, 10*time.Second); small < 80 || large > 8 {
+			t.Errorf("%.1f streams for small files, and then %.1f for large ones", small, large)
+		}
+	})
+}
+
 func TestThrottlingNarrows(t *testing.T) {
 	run(t, nil, func(h host.Host, s *transfer.Scheduler) {
 		l := &link{latency: 30 * time.Millisecond, stream: 10e6, total: 1e10, requestBytes: 4 * mib, maxStreams: 50}

@@ -32,6 +32,8 @@ const (
 	warmUpRounds = 1
 	// wideningRounds is how long more streams have to show that they pay.
 	wideningRounds = 3
+	// If rounds take slowdown times as long as before the last probe, the next one narrows at once.
+	slowdown = 8
 	// A rest takes at least so many rounds, and so much time.
 	restRounds, restTime = 4, time.Second
 
@@ -88,6 +90,8 @@ type sample struct {
 func (s sample) rate() float64    { return float64(s.work) / s.seconds }
 func (s sample) streams() float64 { return s.streamSeconds / s.seconds }
 
+func (s sample) roundSeconds() float64 { return s.streamSeconds / s.units }
+
 func (s *sample) add(other sample) {
 	s.work += other.work
 	s.units += other.units
@@ -100,6 +104,7 @@ func (s *sample) add(other sample) {
 type observation struct {
 	progress
 	streams int
+	misses  int  // the urgent ones, if only small tasks were waiting
 	backlog bool // tasks were waiting
 	excess  bool // more tasks were running than the limit allows
 }
@@ -114,6 +119,11 @@ func (w *width) observe(now time.Time, o observation) {
 	seconds := max(now.Sub(w.last).Seconds(), 0)
 	w.last = now
 	w.draining = w.draining && o.excess
+	if o.backlog && !w.isCautious() {
+		// Small tasks inherit the streams of a burst of misses. With fewer they would never get
+		// ahead of those readers, and the bursts would go on.
+		w.limit = min(max(w.limit, o.misses), maxWidth)
+	}
 	if !o.backlog || w.draining {
 		return
 	}
@@ -144,16 +154,21 @@ func (w *width) observe(now time.Time, o observation) {
 	w.round, w.refusals = sample{}, 0
 }
 
+func (w *width) isCautious() bool { return w.last.Sub(w.refusedAt).Abs() < cautionTime }
+
 // decide acts on a measurement of the given number of rounds.
 func (w *width) decide(rounds int) {
 	widens := w.step > 1
 	switch {
+	case !w.probing && w.measured.roundSeconds() > slowdown*w.base.roundSeconds():
+		w.step = 1.0 / maxStep // as when large files follow small ones on a slow link
+		w.probe()
 	case w.rest > 0 && (rounds < restRounds || w.measured.seconds < w.rest.Seconds()):
 	case !w.probing:
 		w.probe()
 	case w.probePays():
 		w.step = min(max(w.step*w.step, 1.0/firstStep), maxStep)
-		if w.last.Sub(w.refusedAt).Abs() < cautionTime {
+		if w.isCautious() {
 			w.step = min(w.step, smallStep)
 		}
 		w.probe()
