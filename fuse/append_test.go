@@ -74,14 +74,15 @@ func TestSplitAppend(t *testing.T) {
 		return status
 	}
 
-	for flags, size := range map[uint32]int{syscall.O_APPEND: 1 << 20, 0: os.Getpagesize()} {
+	partBytes := map[uint32]int{syscall.O_WRONLY | syscall.O_APPEND: 1 << 20, syscall.O_RDWR: os.Getpagesize()}
+	for flags, size := range partBytes {
 		for between, want := range map[string]string{
 			"timer": "theirs,first,rest", "close": "first,theirs,", "fsync": "first,theirs,rest",
 			"own close": "first,theirs,rest",
 		} {
 			name := fmt.Sprint(between, flags)
 			first := strings.Repeat("x", size)
-			fh := f.create(t, name, syscall.O_WRONLY|flags).Fh
+			fh := f.create(t, name, flags).Fh
 			wantStatus(t, fuse.OK, appendPart(fh, 0, first))
 
 			result := fuse.OK

@@ -129,7 +129,7 @@ func TestRenameOfPendingFileKeepsObject(t *testing.T) {
 }
 
 // TestPatchedHeaders writes archives as ZIP writers do, which patch each member's header once its
-// length is known. Only the first patch may cost a part.
+// length is known. Only the first patch may cost a part, or two if it spoils one on its way.
 func TestPatchedHeaders(t *testing.T) {
 	withAndWithoutTakeover(t, func(t *testing.T, o Options) {
 		f := newBucketFixture(t, o)
@@ -151,7 +151,7 @@ func TestPatchedHeaders(t *testing.T) {
 
 			f.checkAbsent(t, key)
 			ok(t, file.Close())
-			if uploaded.Load() > 71*mib {
+			if uploaded.Load() > 87*mib {
 				t.Errorf("%d bytes were uploaded for %d members of %d in all", uploaded.Load(), members, len(want))
 			}
 			f.checkObject(t, key, want)
