@@ -41,8 +41,11 @@ func alwaysPassthrough(o Options) Options {
 // requires. It gives up after ten attempts.
 func verifyWhole(c *client.Client, s *dfs.FileStatus, checks *fuseclient.VerifiedSet) {
 	for i := 0; i < 10 && checks != nil; i++ {
-		if _, _, whole := checks.Whole(); whole {
-			return
+		path, verified, whole := checks.Whole()
+		if info, err := os.Stat(path); whole && err == nil {
+			if current, _ := host.StampOf(info); current == verified { // It may have been only partly cached.
+				return
+			}
 		}
 		if file, err := c.OpenStatus(context.Background(), s, client.WithThisVersion(),
 			fuseclient.WithVerifiedSet(checks)); err == nil {

@@ -100,7 +100,7 @@ func TestPlantedSecrets(t *testing.T) {
 				}
 			}
 
-			if bytes.Contains(content, []byte(control)) {
+			if bytes.Contains(content, []byte(control[4:])) { // Its start may be compressed with what precedes it.
 				withControl = append(withControl, path)
 			}
 			return nil
