@@ -29,7 +29,7 @@ func (l *Loaded) check() error {
 			!strings.HasPrefix(c.Tracing.Endpoint, "https://"), "want a URL such as http://localhost:4318"),
 		problemIf("tracing.endpoint", strings.ContainsAny(c.Tracing.Endpoint, "@?"),
 			"want a URL without credentials or a query: put them in OTEL_EXPORTER_OTLP_HEADERS"),
-		problemIf("memory.limit", c.Memory.Limit != 0 && c.Memory.Limit < 256<<20, "want at least 256MiB, which is 269MB"),
+		problemIf("memory.limit", c.Memory.Limit != 0 && c.Memory.Limit < 256<<20, "want at least 256MiB (269MB)"),
 		problemIf("tracing.sample", !(c.Tracing.Sample >= 0 && c.Tracing.Sample <= 1), "want a fraction from 0 to 1"),
 		optionalAddress("executor.http.address", c.Executor.HTTP.Address),
 		problemIf("locality.machine", len(c.Locality.Machine) > dfs.MaxWorkerNameBytes, "want a shorter name"),

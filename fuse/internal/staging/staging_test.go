@@ -267,7 +267,9 @@ func TestDefaultIsTaken(t *testing.T) {
 	}
 }
 
-func TestCopiesLeaveDescriptorsForFlushing(t *testing.T) {
+func TestCopiesLeaveDescriptors(t *testing.T) { testenv.Virtual(t, testCopiesLeaveDescriptors) }
+
+func testCopiesLeaveDescriptors(t *testing.T) {
 	d := New(host.NewReal(), t.TempDir(), 1<<20, nil)
 	defer d.Close()
 	d.maxCopies = 1
