@@ -3,6 +3,7 @@
 package main
 
 import (
+	"time"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -34,6 +35,9 @@ const (
 	otherUser    = 1
 )
 
+// shortestPause is the shortest idle time that can end bulk work.
+const shortestPause = 20 * time.Millisecond
+
 // bucket is the bucket "data" of a real S3 server, behind a proxy.
 type bucket struct {
 	t        *testing.T
@@ -42,6 +46,7 @@ type bucket struct {
 
 	requests     atomic.Int64 // all that reach the proxy
 	gets         atomic.Int64 // requests for the contents of objects
+	pauses       atomic.Int64 // requests that arrive more than shortestPause after the previous one
 	refuseWrites atomic.Bool
 	down         atomic.Bool
 }
@@ -66,8 +71,13 @@ func newBucket(t *testing.T, objects ...string) *bucket {
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
 	}
 
+	var previous atomic.Int64
 	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b.requests.Add(1)
+		if now := time.Now().UnixNano(); now-previous.Swap(now) > int64(shortestPause) {
+			b.pauses.Add(1)
+		}
+
 		switch {
 		case b.down.Load():
 			panic(http.ErrAbortHandler)

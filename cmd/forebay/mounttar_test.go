@@ -84,9 +84,10 @@ func TestMountStoreTarRequests(t *testing.T) {
 	m.within(10 * time.Minute).ok("tar -xf tree.tar -C mnt; fusermount3 -u mnt")
 	m.awaitNothingLeft()
 
-	requests := b.requests.Load()
-	perEntry := float64(requests) / float64(len(entries))
-	t.Logf("%d requests for %d entries: %.2f per entry", requests, len(entries), perEntry)
+	// After a pause, which a busy machine causes at random, a name rightly costs two requests more.
+	requests, pauses := b.requests.Load(), b.pauses.Load()
+	perEntry := float64(requests-2*pauses) / float64(len(entries))
+	t.Logf("%d requests and %d pauses for %d entries: %.2f per entry", requests, pauses, len(entries), perEntry)
 	if perEntry > maxPerEntry {
 		t.Errorf("want at most %v requests per entry", maxPerEntry)
 	}

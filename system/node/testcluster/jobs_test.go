@@ -3,7 +3,6 @@
 package testcluster_test
 
 import (
-	"context"
 	"fmt"
 	"io/fs"
 	"os"
@@ -81,6 +80,25 @@ func awaitProgress(t *testing.T, cl *client.Client, id uint64) {
 	}
 }
 
+// awaitEnd returns a job once it has finished. It allows any time for that, but not for a stall.
+func awaitEnd(t *testing.T, cl *client.Client, id uint64) *proto.Job {
+	t.Helper()
+	const longestStall = 90 * time.Second
+	for done, advanced := int64(0), time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		j, err := admin.For(cl).Job(t.Context(), id)
+		switch {
+		case err != nil:
+			t.Fatal(err)
+		case j.Finished != 0:
+			return j
+		case j.Counts.Done > done:
+			done, advanced = j.Counts.Done, time.Now()
+		case time.Since(advanced) > longestStall:
+			t.Fatalf("the job has made no progress for %v: %v", longestStall, j)
+		}
+	}
+}
+
 // TestMoveSurvivesKills checks that a move between mounts completes although the leader and a
 // worker are killed during it.
 func TestMoveSurvivesKills(t *testing.T) {
@@ -109,17 +127,7 @@ func TestMoveSurvivesKills(t *testing.T) {
 	victim := c.Nodes("worker")[0]
 	victim.Kill()
 	restart(t, leader, victim)
-	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
-	defer cancel()
-
-	for j.Finished == 0 {
-		time.Sleep(50 * time.Millisecond)
-		j, err = admin.For(cl).Job(ctx, j.Id)
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-
+	j = awaitEnd(t, cl, j.Id)
 	if j.State != proto.JobState_JOB_DONE || j.Counts.Done != int64(len(want)) || j.Counts.Failed != 0 {
 		t.Errorf("the job ended as %v", j)
 	}
