@@ -97,6 +97,7 @@ func TestMarkerFollowsData(t *testing.T) {
 		"empty":                      {"out/flag", written(0, dfs.WriteAsyncThrough)},
 		"with content":               {"out/_SUCCESS", written(short, dfs.WriteAsyncThrough)},
 		"summary":                    {"out/_committed_7", written(short, dfs.WriteAsyncThrough)},
+		"of a checkpoint":            {"out/.metadata", renamed(dfs.WriteAsyncThrough)},
 		"written through":            {"out/.done", written(short, dfs.WriteCacheThrough)},
 		"empty and written through":  {"out/flag", written(0, dfs.WriteThrough)},
 		"renamed while it is queued": {"out/_SUCCESS", renamed(dfs.WriteAsyncThrough)},

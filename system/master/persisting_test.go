@@ -132,6 +132,37 @@ func TestLargeFileWaitsForRename(t *testing.T) {
 	})
 }
 
+// TestChangingFileWastesOneUpload checks that a large file is not uploaded between its changes, once
+// that has been in vain, and that it is uploaded after the last.
+func TestChangingFileWastesOneUpload(t *testing.T) {
+	onVirtualTime(t, func(r *rig) {
+		r.must(opMount("/m", "mem://a", false))
+		lease := r.registerWorker("w1", nil)
+		r.writeAsync("/m/f", "w1", 16<<20)
+
+		var begun []*proto.WorkerCommand
+		wait := func(seconds int) {
+			for range seconds {
+				r.sleep(time.Second)
+				begun = append(begun, r.commands("w1", lease, proto.WorkerCommand_PERSIST)...)
+			}
+		}
+
+		const changes = 8
+		for range changes {
+			wait(3)
+			over := opCreate("/m/f", dfs.WriteAsyncThrough)
+			over.GetCreateFile().Overwrite = true
+			r.must(opComplete(r.must(over).Status, dfs.WriteAsyncThrough, 16<<20, "w1"))
+		}
+
+		wait(8)
+		if len(begun) != 2 || begun[1].Version != changes+1 {
+			t.Errorf("the commands are %v, want one for the first version and one for the last", begun)
+		}
+	})
+}
+
 // TestPersistLease checks that a PERSIST command without a result is repeated only after
 // persister.Lease has passed, or as soon as its worker is lost.
 func TestPersistLease(t *testing.T) {

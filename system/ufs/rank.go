@@ -11,7 +11,7 @@ type Rank int
 // The ranks, in the order in which they appear.
 const (
 	RankData       Rank = iota
-	RankSummary         // a name that begins with "_", such as _metadata or _committed_7
+	RankSummary         // a name that begins with "_", such as _metadata, or with ".metadata"
 	RankEmpty           // any other empty file
 	RankCompletion      // a name such as _SUCCESS, DONE or table.done
 	RankDirectory       // the new name of a renamed directory
@@ -29,7 +29,7 @@ func RankOf(name string, sizeBytes int64) Rank {
 	switch {
 	case sizeBytes == 0:
 		return RankEmpty
-	case strings.HasPrefix(name, "_"):
+	case strings.HasPrefix(name, "_"), strings.HasPrefix(name, ".metadata"): // PyTorch renames .metadata.tmp.
 		return RankSummary
 	}
 	return RankData

@@ -76,10 +76,14 @@ type attempt struct {
 	// behindSince is when this or an earlier version was first seen, or writers last waited for
 	// one.
 	behindSince time.Time
-	round       uint64 // the last pass over the queue in which the file was seen
-	problem     string // why it is not persisted yet
-	outage      bool   // the last attempt has failed because the under store was away
-	searched    bool   // the workers were asked to report the file
+	// settle is how long a large version must stay unchanged before its upload starts, unless a
+	// writer has awaited it. It is 0 until an earlier version has outdated an upload.
+	settle   time.Duration
+	awaited  bool
+	round    uint64 // the last pass over the queue in which the file was seen
+	problem  string // why it is not persisted yet
+	outage   bool   // the last attempt has failed because the under store was away
+	searched bool   // the workers were asked to report the file
 
 	rival *rivalError // the error of the last attempt, if it was a conflict
 
@@ -222,7 +226,7 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 	if state == nil || state.version != file.Inode.Version {
 		next := &attempt{version: file.Inode.Version, round: p.round, firstSeen: now, behindSince: now}
 		if state != nil {
-			next.behindSince = state.behindSince
+			next.follow(state, now)
 		}
 		state = next
 		p.attempts[file.Inode.ID] = state
@@ -234,8 +238,7 @@ func (p *Persister) assign(file namespace.File, mountID dfs.MountID) bool {
 		return false
 	}
 
-	mayBeRenamed := file.Inode.Length >= largeFileBytes && now.Sub(state.behindSince) < largeFileDelay
-	if mayBeRenamed || p.holdBack(file, state) {
+	if state.mayChangeSoon(now) || p.holdBack(file, state) {
 		return false
 	}
 
