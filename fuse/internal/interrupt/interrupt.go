@@ -14,6 +14,7 @@ import (
 
 	"github.com/forebay/forebay/fuse/internal/content"
 	"github.com/forebay/forebay/fuse/internal/signals"
+	"github.com/forebay/forebay/system/host"
 )
 
 // signalPollInterval is how often an interrupted flush checks its caller's signals. The kernel
@@ -32,7 +33,10 @@ func Flush(h *content.Handle, flush func() error, thread uint32, interrupted <-c
 	}
 
 	done := make(chan error, 1)
-	go func() { done <- flush() }()
+	go func() {
+		host.GrowStack()
+		done <- flush()
+	}()
 
 	select {
 	case err := <-done:

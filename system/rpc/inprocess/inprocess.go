@@ -114,7 +114,11 @@ func (s *server) start(handler func()) error {
 	if s.stopping {
 		return errStopped
 	}
-	return s.calls.Go(s.ctx, "call", func() error { handler(); return nil })
+	return s.calls.Go(s.ctx, "call", func() error {
+		host.GrowStack()
+		handler()
+		return nil
+	})
 }
 
 // conn is a connection to a server of this process.

@@ -335,6 +335,7 @@ func (t *Table) start(e *entry, q *proto.CommitRequest) {
 		Contended: q.Contended, AtMostOnce: q.AtMostOnce,
 	}
 	t.h.Go("commit-write", func() {
+		host.GrowStack()
 		a.stored, a.err = w.Commit(a.ctx, o)
 		a.done.Set()
 	})

@@ -128,7 +128,7 @@ func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *
 
 	run.mount = mount
 	work := func(ctx context.Context) {
-		growStack(0)
+		host.GrowStack()
 		res := x.attempt(ctx, r, s, op)
 		x.slots.Release(mount, 1)
 		x.leave(r, run, res)
@@ -144,16 +144,6 @@ func (x *Executor) start(ctx context.Context, r namespace.Request, s *spec, op *
 		defer cancel()
 		work(ctx)
 	})
-}
-
-// growStack grows a new goroutine's stack to 32 KiB while it has few frames. Doubling it several
-// times in the middle of each mutation took a fifth of a busy leader's CPU time. The parameter and
-// the result only keep the compiler from removing the frame.
-//
-//go:noinline
-func growStack(i uint8) byte {
-	var frame [16 << 10]byte
-	return frame[i]
 }
 
 // attempt runs a blocking mutation once and returns its result.

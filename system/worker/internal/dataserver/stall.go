@@ -43,6 +43,7 @@ func (s *Server) writeUnlessStuck(stream grpc.ServerStream) (*proto.WriteRespons
 	done := s.h.NewEvent()
 	s.h.Go("write", func() {
 		defer done.Set()
+		host.GrowStack()
 		response, err = s.write(watched)
 	})
 
