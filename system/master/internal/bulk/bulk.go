@@ -9,6 +9,8 @@
 //   - except in a directory that has just changed, for the first name after a pause, and for a
 //     missing name that is being polled.
 //
+// A directory that Forebay has made needs no proof while a sibling of that kind is being filled.
+//
 // The spread over entries keeps the ancestors of a data set out: the root of a bucket sees a whole
 // epoch under one entry, so a checkpoint under another is not affected. Reads and new names are
 // counted apart, so that an epoch never hides a file that a job is waiting for.
@@ -113,9 +115,10 @@ type directory struct {
 	proof   proof
 	lastUse time.Time
 	changed time.Time // when its own entries last changed
-	// created means that Forebay has made the directory. All of its tree is then one job's, so its
-	// names need no spread.
-	created bool
+	// created is when Forebay has made the directory, or zero. All of its tree is then one job's, so
+	// its names need no spread.
+	created time.Time
+	filled  time.Time // when bulk work last had a new name in a subdirectory that Forebay has made
 
 	work    Work // zero unless it is bulk work
 	proven  time.Time
@@ -149,10 +152,41 @@ func (d *Detector) Use(kind Kind, p dfs.Path, tree Tree) Work {
 	defer d.mu.Unlock()
 
 	parent := d.get(kind, p.Parent())
-	if within(now, parent.changed, settleTime) {
+	switch {
+	case within(now, parent.changed, settleTime):
 		return Work{}
+	case parent.created.IsZero():
+		return d.use(kind, p, parent, tree, now)
 	}
 
+	above := d.get(kind, p.Parent().Parent())
+	if dir, _ := d.outermostWork(kind, p, tree.Root, now); dir == nil || dir == parent {
+		d.count(kind, above, p.Parent(), p, tree, now) // Writers may be spreading over the siblings.
+	}
+	if dir, _ := d.outermostWork(kind, p, tree.Root, now); dir == nil && within(now, above.filled, maxGap) {
+		d.beginFilling(parent, now)
+	}
+
+	work := d.use(kind, p, parent, tree, now)
+	if work.ID != 0 {
+		above.filled = now
+	}
+	return work
+}
+
+// beginFilling starts the work of a directory that Forebay has made. It relies on the directory's
+// being empty only if it has had no pause since.
+func (d *Detector) beginFilling(dir *directory, now time.Time) {
+	dir.proven, dir.small, dir.tiny = now, true, true
+	d.begin(dir, now)
+	if within(now, dir.created, pause) {
+		dir.work.Since = dir.created
+	}
+	dir.lastUse = now
+}
+
+// use implements Use. parent is the directory of p.
+func (d *Detector) use(kind Kind, p dfs.Path, parent *directory, tree Tree, now time.Time) Work {
 	idle := !within(now, parent.lastUse, maxFillGap)
 	if dir, entry := d.outermostWork(kind, p, tree.Root, now); dir != nil {
 		return dir.limit(kind, d.extend(kind, dir, entry, p, tree, now), entry.Parent(), idle, tree, now)
@@ -160,17 +194,26 @@ func (d *Detector) Use(kind Kind, p dfs.Path, tree Tree) Work {
 
 	for entry := p; entry != tree.Root; entry = entry.Parent() {
 		dir := d.get(kind, entry.Parent())
-		if !within(now, dir.lastUse, maxGap) {
-			dir.proof = proof{}
-		}
-
-		dir.lastUse = now
-		if dir.add(entry, p) && dir.prove(kind, entry.Parent(), tree, now) {
-			d.begin(dir, now)
+		if d.count(kind, dir, entry, p, tree, now) {
 			return dir.limit(kind, dir.work, entry.Parent(), idle, tree, now)
 		}
 	}
 	return Work{}
+}
+
+// count adds the use of p, which is at or below the given entry, to the proof of dir. It reports
+// whether that has begun its work.
+func (d *Detector) count(kind Kind, dir *directory, entry, p dfs.Path, tree Tree, now time.Time) bool {
+	if !within(now, dir.lastUse, maxGap) {
+		dir.proof = proof{}
+	}
+
+	dir.lastUse = now
+	proven := dir.add(entry, p) && dir.prove(kind, entry.Parent(), tree, now)
+	if proven {
+		d.begin(dir, now)
+	}
+	return proven
 }
 
 // get returns the state of a directory, which it adds if necessary.
@@ -262,7 +305,7 @@ func (dir *directory) add(entry, p dfs.Path) bool {
 	if len(proof.entries) < minEntries && !slices.Contains(proof.entries, entry) {
 		proof.entries = append(proof.entries, entry)
 	}
-	return len(proof.names) == minNames && (len(proof.entries) == minEntries || dir.created)
+	return len(proof.names) == minNames && (len(proof.entries) == minEntries || !dir.created.IsZero())
 }
 
 // prove spends the complete proof of the directory at p, and reports whether its tree qualifies.
@@ -345,7 +388,27 @@ func (d *Detector) Created(p dfs.Path) {
 	now := d.h.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.directories[NewNames].Put(p, &directory{created: true, lastUse: now})
+	d.directories[NewNames].Put(p, &directory{created: now, lastUse: now})
+}
+
+// IsNextToFill reports whether Forebay has made the directory p, and is filling it or a sibling.
+func (d *Detector) IsNextToFill(p dfs.Path) bool {
+	now := d.h.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	dir, above := d.directories[NewNames].Get(p), d.directories[NewNames].Get(p.Parent())
+	return dir != nil && !dir.created.IsZero() && above != nil && within(now, above.filled, pause)
+}
+
+// IsAmongNewNames reports whether p is in a tree whose bulk work of new names has had no pause.
+func (d *Detector) IsAmongNewNames(p dfs.Path) bool {
+	now := d.h.Now()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+
+	dir, _ := d.outermostWork(NewNames, p, dfs.Root, now)
+	return dir != nil && within(now, dir.lastUse, pause)
 }
 
 // within reports whether t is less than limit ago. A clock that was set back makes it false.

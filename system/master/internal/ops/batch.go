@@ -11,6 +11,7 @@ import (
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
+	"github.com/forebay/forebay/system/master/internal/bulk"
 	"github.com/forebay/forebay/system/master/internal/cachelease"
 	"github.com/forebay/forebay/system/master/internal/metasync"
 	"github.com/forebay/forebay/system/master/internal/namespace"
@@ -80,6 +81,9 @@ func (x *Executor) Execute(
 	b.awaitGracePeriod()
 
 	for i, result := range b.results {
+		if result.GetError() == nil {
+			x.continueBulkWork(ops[i])
+		}
 		if !req.Identity.Superuser(req.Superuser) && !IsRead(ops[i]) && // statusFor has already done this for reads.
 			(result.GetStatus().GetFingerprint() != "" || len(result.GetEntries()) > 0) {
 			b.results[i] = protobuf.CloneOf(result) // Retries of a blocking mutation share its result.
@@ -89,6 +93,18 @@ func (x *Executor) Execute(
 		}
 	}
 	return b.results
+}
+
+// continueBulkWork keeps the time that op has taken from counting as its program's pause, if it is one of
+// the steps with which programs finish a new file.
+func (x *Executor) continueBulkWork(op *proto.Operation) {
+	path := cmp.Or(op.GetRename().GetTarget(), op.GetSetAttribute().GetPath())
+	if path == "" {
+		return
+	}
+	if p, err := dfs.ParsePath(path); err == nil && !x.Stores.OutsideMounts(p) {
+		x.Stores.Bulk.Continue(bulk.NewNames, p)
+	}
 }
 
 // dispatch starts operation i. A read is queued for serveReads. A mutation is evaluated in the

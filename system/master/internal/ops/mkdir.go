@@ -149,8 +149,8 @@ func makeDirectoryThrough(
 			}
 
 			r.Stored = at.StoredEntry(ctx)
-			c.Stores.Syncer.MarkSynced(metasync.Target{Path: p, Scope: metasync.Children}, c.Host.Now())
 			c.Stores.Bulk.Created(p)
+			c.Stores.Syncer.MarkSynced(metasync.Target{Path: p, Scope: metasync.Children}, c.Host.Now())
 			defer c.Stores.Bulk.Continue(bulk.NewNames, p)
 		}
 		return c.reply(ctx, string(p))(c.Evaluator.MakeDirectory(ctx, r, p, op, persist))
