@@ -1780,8 +1780,9 @@ type WriteRequest struct {
 	// it from that file, at the same offset.
 	Length int64 `protobuf:"varint,8,opt,name=length,proto3" json:"length,omitempty"`
 	// The worker closes the staging file, and confirms that by sending the response's headers.
-	CloseStagingFile bool   `protobuf:"varint,9,opt,name=close_staging_file,json=closeStagingFile,proto3" json:"close_staging_file,omitempty"`
-	Data             []byte `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
+	CloseStagingFile bool        `protobuf:"varint,9,opt,name=close_staging_file,json=closeStagingFile,proto3" json:"close_staging_file,omitempty"`
+	Part             *PartHeader `protobuf:"bytes,10,opt,name=part,proto3" json:"part,omitempty"` // for UploadPart, instead of header
+	Data             []byte      `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -1879,6 +1880,13 @@ func (x *WriteRequest) GetCloseStagingFile() bool {
 	return false
 }
 
+func (x *WriteRequest) GetPart() *PartHeader {
+	if x != nil {
+		return x.Part
+	}
+	return nil
+}
+
 func (x *WriteRequest) GetData() []byte {
 	if x != nil {
 		return x.Data
@@ -1894,8 +1902,11 @@ type WriteHeader struct {
 	// The path of a FUSE mount's file with the same content, on the worker's machine. The write fails
 	// with UNSUPPORTED_FEATURE unless the worker could move it into its cache. After the commit, a
 	// write without to_ufs and without chunks has it do so, if the file has its disk.HandoverName.
-	StagingFile   string `protobuf:"bytes,4,opt,name=staging_file,json=stagingFile,proto3" json:"staging_file,omitempty"`
-	Properties    []byte `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // with to_ufs, the encoded dfs.Properties of the object
+	StagingFile string `protobuf:"bytes,4,opt,name=staging_file,json=stagingFile,proto3" json:"staging_file,omitempty"`
+	// With to_ufs, the write has no chunks, and its commit completes this upload. Only a gateway may
+	// set it.
+	Completion    *UploadCompletion `protobuf:"bytes,5,opt,name=completion,proto3" json:"completion,omitempty"`
+	Properties    []byte            `protobuf:"bytes,20,opt,name=properties,proto3" json:"properties,omitempty"` // with to_ufs, the encoded dfs.Properties of the object
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1958,11 +1969,355 @@ func (x *WriteHeader) GetStagingFile() string {
 	return ""
 }
 
+func (x *WriteHeader) GetCompletion() *UploadCompletion {
+	if x != nil {
+		return x.Completion
+	}
+	return nil
+}
+
 func (x *WriteHeader) GetProperties() []byte {
 	if x != nil {
 		return x.Properties
 	}
 	return nil
+}
+
+type BeginUploadRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath       string                 `protobuf:"bytes,2,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Properties    []byte                 `protobuf:"bytes,3,opt,name=properties,proto3" json:"properties,omitempty"` // as in WriteHeader
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginUploadRequest) Reset() {
+	*x = BeginUploadRequest{}
+	mi := &file_forebay_v1_data_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginUploadRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginUploadRequest) ProtoMessage() {}
+
+func (x *BeginUploadRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginUploadRequest.ProtoReflect.Descriptor instead.
+func (*BeginUploadRequest) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *BeginUploadRequest) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *BeginUploadRequest) GetUfsPath() string {
+	if x != nil {
+		return x.UfsPath
+	}
+	return ""
+}
+
+func (x *BeginUploadRequest) GetProperties() []byte {
+	if x != nil {
+		return x.Properties
+	}
+	return nil
+}
+
+// StoreUpload names an upload in parts in an under store.
+type StoreUpload struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MountId       uint64                 `protobuf:"varint,1,opt,name=mount_id,json=mountId,proto3" json:"mount_id,omitempty"`
+	UfsPath       string                 `protobuf:"bytes,2,opt,name=ufs_path,json=ufsPath,proto3" json:"ufs_path,omitempty"`
+	Id            string                 `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreUpload) Reset() {
+	*x = StoreUpload{}
+	mi := &file_forebay_v1_data_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreUpload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreUpload) ProtoMessage() {}
+
+func (x *StoreUpload) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreUpload.ProtoReflect.Descriptor instead.
+func (*StoreUpload) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *StoreUpload) GetMountId() uint64 {
+	if x != nil {
+		return x.MountId
+	}
+	return 0
+}
+
+func (x *StoreUpload) GetUfsPath() string {
+	if x != nil {
+		return x.UfsPath
+	}
+	return ""
+}
+
+func (x *StoreUpload) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+type PartHeader struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Upload        *StoreUpload           `protobuf:"bytes,1,opt,name=upload,proto3" json:"upload,omitempty"`
+	Number        int32                  `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"` // from 1
+	Length        int64                  `protobuf:"varint,3,opt,name=length,proto3" json:"length,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PartHeader) Reset() {
+	*x = PartHeader{}
+	mi := &file_forebay_v1_data_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PartHeader) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PartHeader) ProtoMessage() {}
+
+func (x *PartHeader) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PartHeader.ProtoReflect.Descriptor instead.
+func (*PartHeader) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *PartHeader) GetUpload() *StoreUpload {
+	if x != nil {
+		return x.Upload
+	}
+	return nil
+}
+
+func (x *PartHeader) GetNumber() int32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *PartHeader) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+type UploadedPart struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        int32                  `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Length        int64                  `protobuf:"varint,2,opt,name=length,proto3" json:"length,omitempty"`
+	Etag          string                 `protobuf:"bytes,3,opt,name=etag,proto3" json:"etag,omitempty"` // the store's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UploadedPart) Reset() {
+	*x = UploadedPart{}
+	mi := &file_forebay_v1_data_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UploadedPart) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UploadedPart) ProtoMessage() {}
+
+func (x *UploadedPart) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UploadedPart.ProtoReflect.Descriptor instead.
+func (*UploadedPart) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *UploadedPart) GetNumber() int32 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *UploadedPart) GetLength() int64 {
+	if x != nil {
+		return x.Length
+	}
+	return 0
+}
+
+func (x *UploadedPart) GetEtag() string {
+	if x != nil {
+		return x.Etag
+	}
+	return ""
+}
+
+type AbortUploadResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AbortUploadResponse) Reset() {
+	*x = AbortUploadResponse{}
+	mi := &file_forebay_v1_data_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AbortUploadResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AbortUploadResponse) ProtoMessage() {}
+
+func (x *AbortUploadResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AbortUploadResponse.ProtoReflect.Descriptor instead.
+func (*AbortUploadResponse) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{30}
+}
+
+type UploadCompletion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`                // as in StoreUpload
+	Parts         []*UploadedPart        `protobuf:"bytes,2,rep,name=parts,proto3" json:"parts,omitempty"`          // in ascending order
+	Overwrite     bool                   `protobuf:"varint,3,opt,name=overwrite,proto3" json:"overwrite,omitempty"` // see ufs.Completion
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UploadCompletion) Reset() {
+	*x = UploadCompletion{}
+	mi := &file_forebay_v1_data_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UploadCompletion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UploadCompletion) ProtoMessage() {}
+
+func (x *UploadCompletion) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_data_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UploadCompletion.ProtoReflect.Descriptor instead.
+func (*UploadCompletion) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *UploadCompletion) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UploadCompletion) GetParts() []*UploadedPart {
+	if x != nil {
+		return x.Parts
+	}
+	return nil
+}
+
+func (x *UploadCompletion) GetOverwrite() bool {
+	if x != nil {
+		return x.Overwrite
+	}
+	return false
 }
 
 // SourceRange is a range of a persisted file, or zeros if file is absent.
@@ -1977,7 +2332,7 @@ type SourceRange struct {
 
 func (x *SourceRange) Reset() {
 	*x = SourceRange{}
-	mi := &file_forebay_v1_data_proto_msgTypes[26]
+	mi := &file_forebay_v1_data_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1989,7 +2344,7 @@ func (x *SourceRange) String() string {
 func (*SourceRange) ProtoMessage() {}
 
 func (x *SourceRange) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[26]
+	mi := &file_forebay_v1_data_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2002,7 +2357,7 @@ func (x *SourceRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SourceRange.ProtoReflect.Descriptor instead.
 func (*SourceRange) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{26}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SourceRange) GetFile() *FileRef {
@@ -2037,7 +2392,7 @@ type WriteResponse struct {
 
 func (x *WriteResponse) Reset() {
 	*x = WriteResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[27]
+	mi := &file_forebay_v1_data_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2049,7 +2404,7 @@ func (x *WriteResponse) String() string {
 func (*WriteResponse) ProtoMessage() {}
 
 func (x *WriteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[27]
+	mi := &file_forebay_v1_data_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2062,7 +2417,7 @@ func (x *WriteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteResponse.ProtoReflect.Descriptor instead.
 func (*WriteResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{27}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WriteResponse) GetLength() int64 {
@@ -2115,7 +2470,7 @@ type CommitRequest struct {
 
 func (x *CommitRequest) Reset() {
 	*x = CommitRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[28]
+	mi := &file_forebay_v1_data_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2127,7 +2482,7 @@ func (x *CommitRequest) String() string {
 func (*CommitRequest) ProtoMessage() {}
 
 func (x *CommitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[28]
+	mi := &file_forebay_v1_data_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2140,7 +2495,7 @@ func (x *CommitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitRequest.ProtoReflect.Descriptor instead.
 func (*CommitRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{28}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *CommitRequest) GetPrepared() uint64 {
@@ -2241,7 +2596,7 @@ type CommitResponse struct {
 
 func (x *CommitResponse) Reset() {
 	*x = CommitResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[29]
+	mi := &file_forebay_v1_data_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2253,7 +2608,7 @@ func (x *CommitResponse) String() string {
 func (*CommitResponse) ProtoMessage() {}
 
 func (x *CommitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[29]
+	mi := &file_forebay_v1_data_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2266,7 +2621,7 @@ func (x *CommitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitResponse.ProtoReflect.Descriptor instead.
 func (*CommitResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{29}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CommitResponse) GetCommitted() *StoredObject {
@@ -2326,7 +2681,7 @@ type StoredObject struct {
 
 func (x *StoredObject) Reset() {
 	*x = StoredObject{}
-	mi := &file_forebay_v1_data_proto_msgTypes[30]
+	mi := &file_forebay_v1_data_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2338,7 +2693,7 @@ func (x *StoredObject) String() string {
 func (*StoredObject) ProtoMessage() {}
 
 func (x *StoredObject) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[30]
+	mi := &file_forebay_v1_data_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2351,7 +2706,7 @@ func (x *StoredObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredObject.ProtoReflect.Descriptor instead.
 func (*StoredObject) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{30}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StoredObject) GetFingerprint() string {
@@ -2398,7 +2753,7 @@ type FindBlocksRequest struct {
 
 func (x *FindBlocksRequest) Reset() {
 	*x = FindBlocksRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[31]
+	mi := &file_forebay_v1_data_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2410,7 +2765,7 @@ func (x *FindBlocksRequest) String() string {
 func (*FindBlocksRequest) ProtoMessage() {}
 
 func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[31]
+	mi := &file_forebay_v1_data_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2423,7 +2778,7 @@ func (x *FindBlocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{31}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FindBlocksRequest) GetFiles() []*FindBlocksRequest_File {
@@ -2442,7 +2797,7 @@ type FindBlocksResponse struct {
 
 func (x *FindBlocksResponse) Reset() {
 	*x = FindBlocksResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[32]
+	mi := &file_forebay_v1_data_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2454,7 +2809,7 @@ func (x *FindBlocksResponse) String() string {
 func (*FindBlocksResponse) ProtoMessage() {}
 
 func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[32]
+	mi := &file_forebay_v1_data_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2467,7 +2822,7 @@ func (x *FindBlocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{32}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *FindBlocksResponse) GetFiles() []*FindBlocksResponse_File {
@@ -2486,7 +2841,7 @@ type FreeFilesRequest struct {
 
 func (x *FreeFilesRequest) Reset() {
 	*x = FreeFilesRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[33]
+	mi := &file_forebay_v1_data_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2498,7 +2853,7 @@ func (x *FreeFilesRequest) String() string {
 func (*FreeFilesRequest) ProtoMessage() {}
 
 func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[33]
+	mi := &file_forebay_v1_data_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2511,7 +2866,7 @@ func (x *FreeFilesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{33}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FreeFilesRequest) GetFiles() []*FreeFilesRequest_File {
@@ -2529,7 +2884,7 @@ type FreeFilesResponse struct {
 
 func (x *FreeFilesResponse) Reset() {
 	*x = FreeFilesResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[34]
+	mi := &file_forebay_v1_data_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2541,7 +2896,7 @@ func (x *FreeFilesResponse) String() string {
 func (*FreeFilesResponse) ProtoMessage() {}
 
 func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[34]
+	mi := &file_forebay_v1_data_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2554,7 +2909,7 @@ func (x *FreeFilesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesResponse.ProtoReflect.Descriptor instead.
 func (*FreeFilesResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{34}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{40}
 }
 
 type CheckRequest struct {
@@ -2568,7 +2923,7 @@ type CheckRequest struct {
 
 func (x *CheckRequest) Reset() {
 	*x = CheckRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[35]
+	mi := &file_forebay_v1_data_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2935,7 @@ func (x *CheckRequest) String() string {
 func (*CheckRequest) ProtoMessage() {}
 
 func (x *CheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[35]
+	mi := &file_forebay_v1_data_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2948,7 @@ func (x *CheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckRequest.ProtoReflect.Descriptor instead.
 func (*CheckRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{35}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CheckRequest) GetFile() *FileRef {
@@ -2631,7 +2986,7 @@ type CheckResponse struct {
 
 func (x *CheckResponse) Reset() {
 	*x = CheckResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[36]
+	mi := &file_forebay_v1_data_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2643,7 +2998,7 @@ func (x *CheckResponse) String() string {
 func (*CheckResponse) ProtoMessage() {}
 
 func (x *CheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[36]
+	mi := &file_forebay_v1_data_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2656,7 +3011,7 @@ func (x *CheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckResponse.ProtoReflect.Descriptor instead.
 func (*CheckResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{36}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *CheckResponse) GetPages() int64 {
@@ -2710,7 +3065,7 @@ type CheckStoreRequest struct {
 
 func (x *CheckStoreRequest) Reset() {
 	*x = CheckStoreRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[37]
+	mi := &file_forebay_v1_data_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2722,7 +3077,7 @@ func (x *CheckStoreRequest) String() string {
 func (*CheckStoreRequest) ProtoMessage() {}
 
 func (x *CheckStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[37]
+	mi := &file_forebay_v1_data_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2735,7 +3090,7 @@ func (x *CheckStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStoreRequest.ProtoReflect.Descriptor instead.
 func (*CheckStoreRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{37}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *CheckStoreRequest) GetMountId() uint64 {
@@ -2755,7 +3110,7 @@ type CheckStoreResponse struct {
 
 func (x *CheckStoreResponse) Reset() {
 	*x = CheckStoreResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[38]
+	mi := &file_forebay_v1_data_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2767,7 +3122,7 @@ func (x *CheckStoreResponse) String() string {
 func (*CheckStoreResponse) ProtoMessage() {}
 
 func (x *CheckStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[38]
+	mi := &file_forebay_v1_data_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2780,7 +3135,7 @@ func (x *CheckStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckStoreResponse.ProtoReflect.Descriptor instead.
 func (*CheckStoreResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CheckStoreResponse) GetFailing() bool {
@@ -2809,7 +3164,7 @@ type OpenLocalRequest struct {
 
 func (x *OpenLocalRequest) Reset() {
 	*x = OpenLocalRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[39]
+	mi := &file_forebay_v1_data_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2821,7 +3176,7 @@ func (x *OpenLocalRequest) String() string {
 func (*OpenLocalRequest) ProtoMessage() {}
 
 func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[39]
+	mi := &file_forebay_v1_data_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2834,7 +3189,7 @@ func (x *OpenLocalRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalRequest.ProtoReflect.Descriptor instead.
 func (*OpenLocalRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *OpenLocalRequest) GetFile() *FileRef {
@@ -2881,7 +3236,7 @@ type OpenLocalResponse struct {
 
 func (x *OpenLocalResponse) Reset() {
 	*x = OpenLocalResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[40]
+	mi := &file_forebay_v1_data_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2893,7 +3248,7 @@ func (x *OpenLocalResponse) String() string {
 func (*OpenLocalResponse) ProtoMessage() {}
 
 func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[40]
+	mi := &file_forebay_v1_data_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2906,7 +3261,7 @@ func (x *OpenLocalResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenLocalResponse.ProtoReflect.Descriptor instead.
 func (*OpenLocalResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{40}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *OpenLocalResponse) GetPath() string {
@@ -2975,7 +3330,7 @@ type ReportLocalReadsRequest struct {
 
 func (x *ReportLocalReadsRequest) Reset() {
 	*x = ReportLocalReadsRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[41]
+	mi := &file_forebay_v1_data_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2987,7 +3342,7 @@ func (x *ReportLocalReadsRequest) String() string {
 func (*ReportLocalReadsRequest) ProtoMessage() {}
 
 func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[41]
+	mi := &file_forebay_v1_data_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3000,7 +3355,7 @@ func (x *ReportLocalReadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsRequest.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{41}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ReportLocalReadsRequest) GetBytes() int64 {
@@ -3032,7 +3387,7 @@ type LocalFileReads struct {
 
 func (x *LocalFileReads) Reset() {
 	*x = LocalFileReads{}
-	mi := &file_forebay_v1_data_proto_msgTypes[42]
+	mi := &file_forebay_v1_data_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3044,7 +3399,7 @@ func (x *LocalFileReads) String() string {
 func (*LocalFileReads) ProtoMessage() {}
 
 func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[42]
+	mi := &file_forebay_v1_data_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3057,7 +3412,7 @@ func (x *LocalFileReads) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocalFileReads.ProtoReflect.Descriptor instead.
 func (*LocalFileReads) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{42}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *LocalFileReads) GetFile() *FileRef {
@@ -3106,7 +3461,7 @@ type ReportLocalReadsResponse struct {
 
 func (x *ReportLocalReadsResponse) Reset() {
 	*x = ReportLocalReadsResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[43]
+	mi := &file_forebay_v1_data_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3473,7 @@ func (x *ReportLocalReadsResponse) String() string {
 func (*ReportLocalReadsResponse) ProtoMessage() {}
 
 func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[43]
+	mi := &file_forebay_v1_data_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3486,7 @@ func (x *ReportLocalReadsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportLocalReadsResponse.ProtoReflect.Descriptor instead.
 func (*ReportLocalReadsResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{43}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ReportLocalReadsResponse) GetEvicted() []uint32 {
@@ -3151,7 +3506,7 @@ type UpdateBackingFileRequest struct {
 
 func (x *UpdateBackingFileRequest) Reset() {
 	*x = UpdateBackingFileRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[44]
+	mi := &file_forebay_v1_data_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3163,7 +3518,7 @@ func (x *UpdateBackingFileRequest) String() string {
 func (*UpdateBackingFileRequest) ProtoMessage() {}
 
 func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[44]
+	mi := &file_forebay_v1_data_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3176,7 +3531,7 @@ func (x *UpdateBackingFileRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileRequest.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{44}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UpdateBackingFileRequest) GetFile() *FileRef {
@@ -3203,7 +3558,7 @@ type UpdateBackingFileResponse struct {
 
 func (x *UpdateBackingFileResponse) Reset() {
 	*x = UpdateBackingFileResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[45]
+	mi := &file_forebay_v1_data_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3570,7 @@ func (x *UpdateBackingFileResponse) String() string {
 func (*UpdateBackingFileResponse) ProtoMessage() {}
 
 func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[45]
+	mi := &file_forebay_v1_data_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3583,7 @@ func (x *UpdateBackingFileResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateBackingFileResponse.ProtoReflect.Descriptor instead.
 func (*UpdateBackingFileResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{45}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UpdateBackingFileResponse) GetAccepted() bool {
@@ -3255,7 +3610,7 @@ type PrefetchRequest struct {
 
 func (x *PrefetchRequest) Reset() {
 	*x = PrefetchRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[46]
+	mi := &file_forebay_v1_data_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3267,7 +3622,7 @@ func (x *PrefetchRequest) String() string {
 func (*PrefetchRequest) ProtoMessage() {}
 
 func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[46]
+	mi := &file_forebay_v1_data_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3280,7 +3635,7 @@ func (x *PrefetchRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRequest.ProtoReflect.Descriptor instead.
 func (*PrefetchRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{46}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PrefetchRequest) GetRanges() []*PrefetchRange {
@@ -3310,7 +3665,7 @@ type PrefetchRange struct {
 
 func (x *PrefetchRange) Reset() {
 	*x = PrefetchRange{}
-	mi := &file_forebay_v1_data_proto_msgTypes[47]
+	mi := &file_forebay_v1_data_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3322,7 +3677,7 @@ func (x *PrefetchRange) String() string {
 func (*PrefetchRange) ProtoMessage() {}
 
 func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[47]
+	mi := &file_forebay_v1_data_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3335,7 +3690,7 @@ func (x *PrefetchRange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchRange.ProtoReflect.Descriptor instead.
 func (*PrefetchRange) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{47}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PrefetchRange) GetFile() *FileRef {
@@ -3382,7 +3737,7 @@ type PrefetchResponse struct {
 
 func (x *PrefetchResponse) Reset() {
 	*x = PrefetchResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[48]
+	mi := &file_forebay_v1_data_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3394,7 +3749,7 @@ func (x *PrefetchResponse) String() string {
 func (*PrefetchResponse) ProtoMessage() {}
 
 func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[48]
+	mi := &file_forebay_v1_data_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3407,7 +3762,7 @@ func (x *PrefetchResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResponse.ProtoReflect.Descriptor instead.
 func (*PrefetchResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{48}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PrefetchResponse) GetResults() []*PrefetchResult {
@@ -3427,7 +3782,7 @@ type PrefetchResult struct {
 
 func (x *PrefetchResult) Reset() {
 	*x = PrefetchResult{}
-	mi := &file_forebay_v1_data_proto_msgTypes[49]
+	mi := &file_forebay_v1_data_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3439,7 +3794,7 @@ func (x *PrefetchResult) String() string {
 func (*PrefetchResult) ProtoMessage() {}
 
 func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[49]
+	mi := &file_forebay_v1_data_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3452,7 +3807,7 @@ func (x *PrefetchResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PrefetchResult.ProtoReflect.Descriptor instead.
 func (*PrefetchResult) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{49}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PrefetchResult) GetFetchedBytes() int64 {
@@ -3483,7 +3838,7 @@ type UpdatePlanRequest struct {
 
 func (x *UpdatePlanRequest) Reset() {
 	*x = UpdatePlanRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[50]
+	mi := &file_forebay_v1_data_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3495,7 +3850,7 @@ func (x *UpdatePlanRequest) String() string {
 func (*UpdatePlanRequest) ProtoMessage() {}
 
 func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[50]
+	mi := &file_forebay_v1_data_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3508,7 +3863,7 @@ func (x *UpdatePlanRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanRequest.ProtoReflect.Descriptor instead.
 func (*UpdatePlanRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{50}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *UpdatePlanRequest) GetPlan() uint64 {
@@ -3549,7 +3904,7 @@ type PlannedBlock struct {
 
 func (x *PlannedBlock) Reset() {
 	*x = PlannedBlock{}
-	mi := &file_forebay_v1_data_proto_msgTypes[51]
+	mi := &file_forebay_v1_data_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3561,7 +3916,7 @@ func (x *PlannedBlock) String() string {
 func (*PlannedBlock) ProtoMessage() {}
 
 func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[51]
+	mi := &file_forebay_v1_data_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3574,7 +3929,7 @@ func (x *PlannedBlock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedBlock.ProtoReflect.Descriptor instead.
 func (*PlannedBlock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{51}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PlannedBlock) GetFile() *FileRef {
@@ -3600,7 +3955,7 @@ type UpdatePlanResponse struct {
 
 func (x *UpdatePlanResponse) Reset() {
 	*x = UpdatePlanResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[52]
+	mi := &file_forebay_v1_data_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3612,7 +3967,7 @@ func (x *UpdatePlanResponse) String() string {
 func (*UpdatePlanResponse) ProtoMessage() {}
 
 func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[52]
+	mi := &file_forebay_v1_data_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3625,7 +3980,7 @@ func (x *UpdatePlanResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdatePlanResponse.ProtoReflect.Descriptor instead.
 func (*UpdatePlanResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{52}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UpdatePlanResponse) GetExisted() bool {
@@ -3647,7 +4002,7 @@ type ListUnderStoreRequest struct {
 
 func (x *ListUnderStoreRequest) Reset() {
 	*x = ListUnderStoreRequest{}
-	mi := &file_forebay_v1_data_proto_msgTypes[53]
+	mi := &file_forebay_v1_data_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +4014,7 @@ func (x *ListUnderStoreRequest) String() string {
 func (*ListUnderStoreRequest) ProtoMessage() {}
 
 func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[53]
+	mi := &file_forebay_v1_data_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +4027,7 @@ func (x *ListUnderStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreRequest.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreRequest) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{53}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListUnderStoreRequest) GetMountId() uint64 {
@@ -3713,7 +4068,7 @@ type ListUnderStoreResponse struct {
 
 func (x *ListUnderStoreResponse) Reset() {
 	*x = ListUnderStoreResponse{}
-	mi := &file_forebay_v1_data_proto_msgTypes[54]
+	mi := &file_forebay_v1_data_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3725,7 +4080,7 @@ func (x *ListUnderStoreResponse) String() string {
 func (*ListUnderStoreResponse) ProtoMessage() {}
 
 func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[54]
+	mi := &file_forebay_v1_data_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3738,7 +4093,7 @@ func (x *ListUnderStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnderStoreResponse.ProtoReflect.Descriptor instead.
 func (*ListUnderStoreResponse) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{54}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListUnderStoreResponse) GetEntries() []*UnderStoreEntry {
@@ -3768,7 +4123,7 @@ type UnderStoreEntry struct {
 
 func (x *UnderStoreEntry) Reset() {
 	*x = UnderStoreEntry{}
-	mi := &file_forebay_v1_data_proto_msgTypes[55]
+	mi := &file_forebay_v1_data_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3780,7 +4135,7 @@ func (x *UnderStoreEntry) String() string {
 func (*UnderStoreEntry) ProtoMessage() {}
 
 func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[55]
+	mi := &file_forebay_v1_data_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3793,7 +4148,7 @@ func (x *UnderStoreEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnderStoreEntry.ProtoReflect.Descriptor instead.
 func (*UnderStoreEntry) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{55}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *UnderStoreEntry) GetName() string {
@@ -3843,7 +4198,7 @@ type FindBlocksRequest_File struct {
 
 func (x *FindBlocksRequest_File) Reset() {
 	*x = FindBlocksRequest_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[56]
+	mi := &file_forebay_v1_data_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3855,7 +4210,7 @@ func (x *FindBlocksRequest_File) String() string {
 func (*FindBlocksRequest_File) ProtoMessage() {}
 
 func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[56]
+	mi := &file_forebay_v1_data_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3868,7 +4223,7 @@ func (x *FindBlocksRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksRequest_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksRequest_File) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{31, 0}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{37, 0}
 }
 
 func (x *FindBlocksRequest_File) GetInode() uint64 {
@@ -3909,7 +4264,7 @@ type FindBlocksResponse_File struct {
 
 func (x *FindBlocksResponse_File) Reset() {
 	*x = FindBlocksResponse_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[57]
+	mi := &file_forebay_v1_data_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3921,7 +4276,7 @@ func (x *FindBlocksResponse_File) String() string {
 func (*FindBlocksResponse_File) ProtoMessage() {}
 
 func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[57]
+	mi := &file_forebay_v1_data_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3934,7 +4289,7 @@ func (x *FindBlocksResponse_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FindBlocksResponse_File.ProtoReflect.Descriptor instead.
 func (*FindBlocksResponse_File) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{32, 0}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{38, 0}
 }
 
 func (x *FindBlocksResponse_File) GetPosition() uint32 {
@@ -3961,7 +4316,7 @@ type FreeFilesRequest_File struct {
 
 func (x *FreeFilesRequest_File) Reset() {
 	*x = FreeFilesRequest_File{}
-	mi := &file_forebay_v1_data_proto_msgTypes[58]
+	mi := &file_forebay_v1_data_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3973,7 +4328,7 @@ func (x *FreeFilesRequest_File) String() string {
 func (*FreeFilesRequest_File) ProtoMessage() {}
 
 func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_data_proto_msgTypes[58]
+	mi := &file_forebay_v1_data_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3986,7 +4341,7 @@ func (x *FreeFilesRequest_File) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FreeFilesRequest_File.ProtoReflect.Descriptor instead.
 func (*FreeFilesRequest_File) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_data_proto_rawDescGZIP(), []int{33, 0}
+	return file_forebay_v1_data_proto_rawDescGZIP(), []int{39, 0}
 }
 
 func (x *FreeFilesRequest_File) GetInode() uint64 {
@@ -4134,7 +4489,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\asegment\x18\x06 \x01(\tR\asegment\x12#\n" +
 	"\rrecord_offset\x18\a \x01(\x03R\frecordOffset\x12#\n" +
 	"\rneighbor_keys\x18\b \x03(\x06R\fneighborKeys\x12)\n" +
-	"\x10neighbor_offsets\x18\t \x03(\aR\x0fneighborOffsets\"\xbe\x02\n" +
+	"\x10neighbor_offsets\x18\t \x03(\aR\x0fneighborOffsets\"\xea\x02\n" +
 	"\fWriteRequest\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.forebay.v1.WriteHeaderR\x06header\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x03R\x06offset\x12\x14\n" +
@@ -4144,17 +4499,46 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x06source\x18\x06 \x01(\v2\x17.forebay.v1.SourceRangeR\x06source\x12\x18\n" +
 	"\arewrite\x18\a \x01(\bR\arewrite\x12\x16\n" +
 	"\x06length\x18\b \x01(\x03R\x06length\x12,\n" +
-	"\x12close_staging_file\x18\t \x01(\bR\x10closeStagingFile\x12\x12\n" +
-	"\x04data\x18\x0f \x01(\fR\x04data\"\xc6\x01\n" +
+	"\x12close_staging_file\x18\t \x01(\bR\x10closeStagingFile\x12*\n" +
+	"\x04part\x18\n" +
+	" \x01(\v2\x16.forebay.v1.PartHeaderR\x04part\x12\x12\n" +
+	"\x04data\x18\x0f \x01(\fR\x04data\"\x84\x02\n" +
 	"\vWriteHeader\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x15\n" +
 	"\x06to_ufs\x18\x02 \x01(\bR\x05toUfs\x124\n" +
 	"\n" +
 	"write_type\x18\x03 \x01(\x0e2\x15.forebay.v1.WriteTypeR\twriteType\x12!\n" +
-	"\fstaging_file\x18\x04 \x01(\tR\vstagingFile\x12\x1e\n" +
+	"\fstaging_file\x18\x04 \x01(\tR\vstagingFile\x12<\n" +
+	"\n" +
+	"completion\x18\x05 \x01(\v2\x1c.forebay.v1.UploadCompletionR\n" +
+	"completion\x12\x1e\n" +
 	"\n" +
 	"properties\x18\x14 \x01(\fR\n" +
-	"properties\"f\n" +
+	"properties\"j\n" +
+	"\x12BeginUploadRequest\x12\x19\n" +
+	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x19\n" +
+	"\bufs_path\x18\x02 \x01(\tR\aufsPath\x12\x1e\n" +
+	"\n" +
+	"properties\x18\x03 \x01(\fR\n" +
+	"properties\"S\n" +
+	"\vStoreUpload\x12\x19\n" +
+	"\bmount_id\x18\x01 \x01(\x04R\amountId\x12\x19\n" +
+	"\bufs_path\x18\x02 \x01(\tR\aufsPath\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"m\n" +
+	"\n" +
+	"PartHeader\x12/\n" +
+	"\x06upload\x18\x01 \x01(\v2\x17.forebay.v1.StoreUploadR\x06upload\x12\x16\n" +
+	"\x06number\x18\x02 \x01(\x05R\x06number\x12\x16\n" +
+	"\x06length\x18\x03 \x01(\x03R\x06length\"R\n" +
+	"\fUploadedPart\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x05R\x06number\x12\x16\n" +
+	"\x06length\x18\x02 \x01(\x03R\x06length\x12\x12\n" +
+	"\x04etag\x18\x03 \x01(\tR\x04etag\"\x15\n" +
+	"\x13AbortUploadResponse\"p\n" +
+	"\x10UploadCompletion\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12.\n" +
+	"\x05parts\x18\x02 \x03(\v2\x18.forebay.v1.UploadedPartR\x05parts\x12\x1c\n" +
+	"\toverwrite\x18\x03 \x01(\bR\toverwrite\"f\n" +
 	"\vSourceRange\x12'\n" +
 	"\x04file\x18\x01 \x01(\v2\x13.forebay.v1.FileRefR\x04file\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x03R\x06offset\x12\x16\n" +
@@ -4307,7 +4691,7 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\x0ePrefetchReason\x12\x11\n" +
 	"\rPREFETCH_LOAD\x10\x00\x12\x16\n" +
 	"\x12PREFETCH_READAHEAD\x10\x01\x12\x18\n" +
-	"\x14PREFETCH_SPECULATIVE\x10\x022\xcb\f\n" +
+	"\x14PREFETCH_SPECULATIVE\x10\x022\xa0\x0e\n" +
 	"\x04Data\x12;\n" +
 	"\x04Read\x12\x17.forebay.v1.ReadRequest\x1a\x18.forebay.v1.ReadResponse0\x01\x12H\n" +
 	"\tReadFiles\x12\x1c.forebay.v1.ReadFilesRequest\x1a\x1d.forebay.v1.ReadFilesResponse\x12I\n" +
@@ -4315,7 +4699,11 @@ const file_forebay_v1_data_proto_rawDesc = "" +
 	"\rJoinBroadcast\x12 .forebay.v1.JoinBroadcastRequest\x1a!.forebay.v1.JoinBroadcastResponse\x12N\n" +
 	"\vOfferBlocks\x12\x1e.forebay.v1.OfferBlocksRequest\x1a\x1f.forebay.v1.OfferBlocksResponse\x12>\n" +
 	"\x05Write\x12\x18.forebay.v1.WriteRequest\x1a\x19.forebay.v1.WriteResponse(\x01\x12?\n" +
-	"\x06Commit\x12\x19.forebay.v1.CommitRequest\x1a\x1a.forebay.v1.CommitResponse\x12K\n" +
+	"\x06Commit\x12\x19.forebay.v1.CommitRequest\x1a\x1a.forebay.v1.CommitResponse\x12F\n" +
+	"\vBeginUpload\x12\x1e.forebay.v1.BeginUploadRequest\x1a\x17.forebay.v1.StoreUpload\x12B\n" +
+	"\n" +
+	"UploadPart\x12\x18.forebay.v1.WriteRequest\x1a\x18.forebay.v1.UploadedPart(\x01\x12G\n" +
+	"\vAbortUpload\x12\x17.forebay.v1.StoreUpload\x1a\x1f.forebay.v1.AbortUploadResponse\x12K\n" +
 	"\n" +
 	"FindBlocks\x12\x1d.forebay.v1.FindBlocksRequest\x1a\x1e.forebay.v1.FindBlocksResponse\x12H\n" +
 	"\tFreeFiles\x12\x1c.forebay.v1.FreeFilesRequest\x1a\x1d.forebay.v1.FreeFilesResponse\x12<\n" +
@@ -4349,7 +4737,7 @@ func file_forebay_v1_data_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_data_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_forebay_v1_data_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_forebay_v1_data_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_forebay_v1_data_proto_goTypes = []any{
 	(BackingFileAction)(0),            // 0: forebay.v1.BackingFileAction
 	(PrefetchReason)(0),               // 1: forebay.v1.PrefetchReason
@@ -4379,146 +4767,162 @@ var file_forebay_v1_data_proto_goTypes = []any{
 	(*FileData)(nil),                  // 25: forebay.v1.FileData
 	(*WriteRequest)(nil),              // 26: forebay.v1.WriteRequest
 	(*WriteHeader)(nil),               // 27: forebay.v1.WriteHeader
-	(*SourceRange)(nil),               // 28: forebay.v1.SourceRange
-	(*WriteResponse)(nil),             // 29: forebay.v1.WriteResponse
-	(*CommitRequest)(nil),             // 30: forebay.v1.CommitRequest
-	(*CommitResponse)(nil),            // 31: forebay.v1.CommitResponse
-	(*StoredObject)(nil),              // 32: forebay.v1.StoredObject
-	(*FindBlocksRequest)(nil),         // 33: forebay.v1.FindBlocksRequest
-	(*FindBlocksResponse)(nil),        // 34: forebay.v1.FindBlocksResponse
-	(*FreeFilesRequest)(nil),          // 35: forebay.v1.FreeFilesRequest
-	(*FreeFilesResponse)(nil),         // 36: forebay.v1.FreeFilesResponse
-	(*CheckRequest)(nil),              // 37: forebay.v1.CheckRequest
-	(*CheckResponse)(nil),             // 38: forebay.v1.CheckResponse
-	(*CheckStoreRequest)(nil),         // 39: forebay.v1.CheckStoreRequest
-	(*CheckStoreResponse)(nil),        // 40: forebay.v1.CheckStoreResponse
-	(*OpenLocalRequest)(nil),          // 41: forebay.v1.OpenLocalRequest
-	(*OpenLocalResponse)(nil),         // 42: forebay.v1.OpenLocalResponse
-	(*ReportLocalReadsRequest)(nil),   // 43: forebay.v1.ReportLocalReadsRequest
-	(*LocalFileReads)(nil),            // 44: forebay.v1.LocalFileReads
-	(*ReportLocalReadsResponse)(nil),  // 45: forebay.v1.ReportLocalReadsResponse
-	(*UpdateBackingFileRequest)(nil),  // 46: forebay.v1.UpdateBackingFileRequest
-	(*UpdateBackingFileResponse)(nil), // 47: forebay.v1.UpdateBackingFileResponse
-	(*PrefetchRequest)(nil),           // 48: forebay.v1.PrefetchRequest
-	(*PrefetchRange)(nil),             // 49: forebay.v1.PrefetchRange
-	(*PrefetchResponse)(nil),          // 50: forebay.v1.PrefetchResponse
-	(*PrefetchResult)(nil),            // 51: forebay.v1.PrefetchResult
-	(*UpdatePlanRequest)(nil),         // 52: forebay.v1.UpdatePlanRequest
-	(*PlannedBlock)(nil),              // 53: forebay.v1.PlannedBlock
-	(*UpdatePlanResponse)(nil),        // 54: forebay.v1.UpdatePlanResponse
-	(*ListUnderStoreRequest)(nil),     // 55: forebay.v1.ListUnderStoreRequest
-	(*ListUnderStoreResponse)(nil),    // 56: forebay.v1.ListUnderStoreResponse
-	(*UnderStoreEntry)(nil),           // 57: forebay.v1.UnderStoreEntry
-	(*FindBlocksRequest_File)(nil),    // 58: forebay.v1.FindBlocksRequest.File
-	(*FindBlocksResponse_File)(nil),   // 59: forebay.v1.FindBlocksResponse.File
-	(*FreeFilesRequest_File)(nil),     // 60: forebay.v1.FreeFilesRequest.File
-	(*Cluster)(nil),                   // 61: forebay.v1.Cluster
-	(ReadType)(0),                     // 62: forebay.v1.ReadType
-	(*Error)(nil),                     // 63: forebay.v1.Error
-	(WriteType)(0),                    // 64: forebay.v1.WriteType
-	(*TierInfo)(nil),                  // 65: forebay.v1.TierInfo
-	(*GetDiagnosticsRequest)(nil),     // 66: forebay.v1.GetDiagnosticsRequest
-	(*Diagnostics)(nil),               // 67: forebay.v1.Diagnostics
+	(*BeginUploadRequest)(nil),        // 28: forebay.v1.BeginUploadRequest
+	(*StoreUpload)(nil),               // 29: forebay.v1.StoreUpload
+	(*PartHeader)(nil),                // 30: forebay.v1.PartHeader
+	(*UploadedPart)(nil),              // 31: forebay.v1.UploadedPart
+	(*AbortUploadResponse)(nil),       // 32: forebay.v1.AbortUploadResponse
+	(*UploadCompletion)(nil),          // 33: forebay.v1.UploadCompletion
+	(*SourceRange)(nil),               // 34: forebay.v1.SourceRange
+	(*WriteResponse)(nil),             // 35: forebay.v1.WriteResponse
+	(*CommitRequest)(nil),             // 36: forebay.v1.CommitRequest
+	(*CommitResponse)(nil),            // 37: forebay.v1.CommitResponse
+	(*StoredObject)(nil),              // 38: forebay.v1.StoredObject
+	(*FindBlocksRequest)(nil),         // 39: forebay.v1.FindBlocksRequest
+	(*FindBlocksResponse)(nil),        // 40: forebay.v1.FindBlocksResponse
+	(*FreeFilesRequest)(nil),          // 41: forebay.v1.FreeFilesRequest
+	(*FreeFilesResponse)(nil),         // 42: forebay.v1.FreeFilesResponse
+	(*CheckRequest)(nil),              // 43: forebay.v1.CheckRequest
+	(*CheckResponse)(nil),             // 44: forebay.v1.CheckResponse
+	(*CheckStoreRequest)(nil),         // 45: forebay.v1.CheckStoreRequest
+	(*CheckStoreResponse)(nil),        // 46: forebay.v1.CheckStoreResponse
+	(*OpenLocalRequest)(nil),          // 47: forebay.v1.OpenLocalRequest
+	(*OpenLocalResponse)(nil),         // 48: forebay.v1.OpenLocalResponse
+	(*ReportLocalReadsRequest)(nil),   // 49: forebay.v1.ReportLocalReadsRequest
+	(*LocalFileReads)(nil),            // 50: forebay.v1.LocalFileReads
+	(*ReportLocalReadsResponse)(nil),  // 51: forebay.v1.ReportLocalReadsResponse
+	(*UpdateBackingFileRequest)(nil),  // 52: forebay.v1.UpdateBackingFileRequest
+	(*UpdateBackingFileResponse)(nil), // 53: forebay.v1.UpdateBackingFileResponse
+	(*PrefetchRequest)(nil),           // 54: forebay.v1.PrefetchRequest
+	(*PrefetchRange)(nil),             // 55: forebay.v1.PrefetchRange
+	(*PrefetchResponse)(nil),          // 56: forebay.v1.PrefetchResponse
+	(*PrefetchResult)(nil),            // 57: forebay.v1.PrefetchResult
+	(*UpdatePlanRequest)(nil),         // 58: forebay.v1.UpdatePlanRequest
+	(*PlannedBlock)(nil),              // 59: forebay.v1.PlannedBlock
+	(*UpdatePlanResponse)(nil),        // 60: forebay.v1.UpdatePlanResponse
+	(*ListUnderStoreRequest)(nil),     // 61: forebay.v1.ListUnderStoreRequest
+	(*ListUnderStoreResponse)(nil),    // 62: forebay.v1.ListUnderStoreResponse
+	(*UnderStoreEntry)(nil),           // 63: forebay.v1.UnderStoreEntry
+	(*FindBlocksRequest_File)(nil),    // 64: forebay.v1.FindBlocksRequest.File
+	(*FindBlocksResponse_File)(nil),   // 65: forebay.v1.FindBlocksResponse.File
+	(*FreeFilesRequest_File)(nil),     // 66: forebay.v1.FreeFilesRequest.File
+	(*Cluster)(nil),                   // 67: forebay.v1.Cluster
+	(ReadType)(0),                     // 68: forebay.v1.ReadType
+	(*Error)(nil),                     // 69: forebay.v1.Error
+	(WriteType)(0),                    // 70: forebay.v1.WriteType
+	(*TierInfo)(nil),                  // 71: forebay.v1.TierInfo
+	(*GetDiagnosticsRequest)(nil),     // 72: forebay.v1.GetDiagnosticsRequest
+	(*Diagnostics)(nil),               // 73: forebay.v1.Diagnostics
 }
 var file_forebay_v1_data_proto_depIdxs = []int32{
 	4,  // 0: forebay.v1.MissRatioCurve.points:type_name -> forebay.v1.MissRatioPoint
 	7,  // 1: forebay.v1.TraceReadsResponse.reads:type_name -> forebay.v1.TracedRead
-	61, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
+	67, // 2: forebay.v1.ProbeResponse.cluster:type_name -> forebay.v1.Cluster
 	11, // 3: forebay.v1.FileRef.snapshot:type_name -> forebay.v1.SnapshotRef
 	10, // 4: forebay.v1.ReadRequest.file:type_name -> forebay.v1.FileRef
-	62, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
+	68, // 5: forebay.v1.ReadRequest.read_type:type_name -> forebay.v1.ReadType
 	13, // 6: forebay.v1.ReadRequest.extra_ranges:type_name -> forebay.v1.Range
 	14, // 7: forebay.v1.ReadRequest.reader:type_name -> forebay.v1.Reader
 	15, // 8: forebay.v1.ReadResponse.relay:type_name -> forebay.v1.Relay
-	42, // 9: forebay.v1.ReadResponse.place:type_name -> forebay.v1.OpenLocalResponse
+	48, // 9: forebay.v1.ReadResponse.place:type_name -> forebay.v1.OpenLocalResponse
 	10, // 10: forebay.v1.ReadForPeerRequest.file:type_name -> forebay.v1.FileRef
 	10, // 11: forebay.v1.JoinBroadcastRequest.file:type_name -> forebay.v1.FileRef
 	21, // 12: forebay.v1.OfferBlocksRequest.blocks:type_name -> forebay.v1.OfferedBlock
 	10, // 13: forebay.v1.OfferedBlock.file:type_name -> forebay.v1.FileRef
 	13, // 14: forebay.v1.OfferedBlock.ranges:type_name -> forebay.v1.Range
-	51, // 15: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
+	57, // 15: forebay.v1.OfferBlocksResponse.results:type_name -> forebay.v1.PrefetchResult
 	10, // 16: forebay.v1.ReadFilesRequest.files:type_name -> forebay.v1.FileRef
-	62, // 17: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
+	68, // 17: forebay.v1.ReadFilesRequest.read_type:type_name -> forebay.v1.ReadType
 	14, // 18: forebay.v1.ReadFilesRequest.reader:type_name -> forebay.v1.Reader
 	25, // 19: forebay.v1.ReadFilesResponse.files:type_name -> forebay.v1.FileData
-	63, // 20: forebay.v1.FileData.error:type_name -> forebay.v1.Error
+	69, // 20: forebay.v1.FileData.error:type_name -> forebay.v1.Error
 	15, // 21: forebay.v1.FileData.relay:type_name -> forebay.v1.Relay
 	27, // 22: forebay.v1.WriteRequest.header:type_name -> forebay.v1.WriteHeader
-	28, // 23: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
-	10, // 24: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
-	64, // 25: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
-	10, // 26: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
-	10, // 27: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
-	32, // 28: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
-	63, // 29: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
-	58, // 30: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
-	59, // 31: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
-	60, // 32: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
-	10, // 33: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
-	65, // 34: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
-	10, // 35: forebay.v1.OpenLocalRequest.file:type_name -> forebay.v1.FileRef
-	62, // 36: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
-	44, // 37: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
-	10, // 38: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
-	62, // 39: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
-	13, // 40: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
-	10, // 41: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
-	0,  // 42: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
-	49, // 43: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
-	1,  // 44: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
-	10, // 45: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
-	51, // 46: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
-	63, // 47: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
-	53, // 48: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
-	10, // 49: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
-	57, // 50: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
-	12, // 51: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
-	23, // 52: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
-	17, // 53: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
-	18, // 54: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
-	20, // 55: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
-	26, // 56: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
-	30, // 57: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
-	33, // 58: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
-	35, // 59: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
-	37, // 60: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
-	39, // 61: forebay.v1.Data.CheckStore:input_type -> forebay.v1.CheckStoreRequest
-	55, // 62: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
-	41, // 63: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
-	43, // 64: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
-	46, // 65: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
-	48, // 66: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
-	52, // 67: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
-	8,  // 68: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
-	2,  // 69: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
-	5,  // 70: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
-	66, // 71: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
-	16, // 72: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
-	24, // 73: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
-	16, // 74: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
-	19, // 75: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
-	22, // 76: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
-	29, // 77: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
-	31, // 78: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
-	34, // 79: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
-	36, // 80: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
-	38, // 81: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
-	40, // 82: forebay.v1.Data.CheckStore:output_type -> forebay.v1.CheckStoreResponse
-	56, // 83: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
-	42, // 84: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
-	45, // 85: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
-	47, // 86: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
-	50, // 87: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
-	54, // 88: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
-	9,  // 89: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
-	3,  // 90: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
-	6,  // 91: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
-	67, // 92: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
-	72, // [72:93] is the sub-list for method output_type
-	51, // [51:72] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	34, // 23: forebay.v1.WriteRequest.source:type_name -> forebay.v1.SourceRange
+	30, // 24: forebay.v1.WriteRequest.part:type_name -> forebay.v1.PartHeader
+	10, // 25: forebay.v1.WriteHeader.file:type_name -> forebay.v1.FileRef
+	70, // 26: forebay.v1.WriteHeader.write_type:type_name -> forebay.v1.WriteType
+	33, // 27: forebay.v1.WriteHeader.completion:type_name -> forebay.v1.UploadCompletion
+	29, // 28: forebay.v1.PartHeader.upload:type_name -> forebay.v1.StoreUpload
+	31, // 29: forebay.v1.UploadCompletion.parts:type_name -> forebay.v1.UploadedPart
+	10, // 30: forebay.v1.SourceRange.file:type_name -> forebay.v1.FileRef
+	10, // 31: forebay.v1.CommitRequest.file:type_name -> forebay.v1.FileRef
+	38, // 32: forebay.v1.CommitResponse.committed:type_name -> forebay.v1.StoredObject
+	69, // 33: forebay.v1.CommitResponse.error:type_name -> forebay.v1.Error
+	64, // 34: forebay.v1.FindBlocksRequest.files:type_name -> forebay.v1.FindBlocksRequest.File
+	65, // 35: forebay.v1.FindBlocksResponse.files:type_name -> forebay.v1.FindBlocksResponse.File
+	66, // 36: forebay.v1.FreeFilesRequest.files:type_name -> forebay.v1.FreeFilesRequest.File
+	10, // 37: forebay.v1.CheckRequest.file:type_name -> forebay.v1.FileRef
+	71, // 38: forebay.v1.CheckResponse.tiers:type_name -> forebay.v1.TierInfo
+	10, // 39: forebay.v1.OpenLocalRequest.file:type_name -> forebay.v1.FileRef
+	68, // 40: forebay.v1.OpenLocalRequest.read_type:type_name -> forebay.v1.ReadType
+	50, // 41: forebay.v1.ReportLocalReadsRequest.files:type_name -> forebay.v1.LocalFileReads
+	10, // 42: forebay.v1.LocalFileReads.file:type_name -> forebay.v1.FileRef
+	68, // 43: forebay.v1.LocalFileReads.read_type:type_name -> forebay.v1.ReadType
+	13, // 44: forebay.v1.LocalFileReads.ranges:type_name -> forebay.v1.Range
+	10, // 45: forebay.v1.UpdateBackingFileRequest.file:type_name -> forebay.v1.FileRef
+	0,  // 46: forebay.v1.UpdateBackingFileRequest.action:type_name -> forebay.v1.BackingFileAction
+	55, // 47: forebay.v1.PrefetchRequest.ranges:type_name -> forebay.v1.PrefetchRange
+	1,  // 48: forebay.v1.PrefetchRequest.reason:type_name -> forebay.v1.PrefetchReason
+	10, // 49: forebay.v1.PrefetchRange.file:type_name -> forebay.v1.FileRef
+	57, // 50: forebay.v1.PrefetchResponse.results:type_name -> forebay.v1.PrefetchResult
+	69, // 51: forebay.v1.PrefetchResult.error:type_name -> forebay.v1.Error
+	59, // 52: forebay.v1.UpdatePlanRequest.blocks:type_name -> forebay.v1.PlannedBlock
+	10, // 53: forebay.v1.PlannedBlock.file:type_name -> forebay.v1.FileRef
+	63, // 54: forebay.v1.ListUnderStoreResponse.entries:type_name -> forebay.v1.UnderStoreEntry
+	12, // 55: forebay.v1.Data.Read:input_type -> forebay.v1.ReadRequest
+	23, // 56: forebay.v1.Data.ReadFiles:input_type -> forebay.v1.ReadFilesRequest
+	17, // 57: forebay.v1.Data.ReadForPeer:input_type -> forebay.v1.ReadForPeerRequest
+	18, // 58: forebay.v1.Data.JoinBroadcast:input_type -> forebay.v1.JoinBroadcastRequest
+	20, // 59: forebay.v1.Data.OfferBlocks:input_type -> forebay.v1.OfferBlocksRequest
+	26, // 60: forebay.v1.Data.Write:input_type -> forebay.v1.WriteRequest
+	36, // 61: forebay.v1.Data.Commit:input_type -> forebay.v1.CommitRequest
+	28, // 62: forebay.v1.Data.BeginUpload:input_type -> forebay.v1.BeginUploadRequest
+	26, // 63: forebay.v1.Data.UploadPart:input_type -> forebay.v1.WriteRequest
+	29, // 64: forebay.v1.Data.AbortUpload:input_type -> forebay.v1.StoreUpload
+	39, // 65: forebay.v1.Data.FindBlocks:input_type -> forebay.v1.FindBlocksRequest
+	41, // 66: forebay.v1.Data.FreeFiles:input_type -> forebay.v1.FreeFilesRequest
+	43, // 67: forebay.v1.Data.Check:input_type -> forebay.v1.CheckRequest
+	45, // 68: forebay.v1.Data.CheckStore:input_type -> forebay.v1.CheckStoreRequest
+	61, // 69: forebay.v1.Data.ListUnderStore:input_type -> forebay.v1.ListUnderStoreRequest
+	47, // 70: forebay.v1.Data.OpenLocal:input_type -> forebay.v1.OpenLocalRequest
+	49, // 71: forebay.v1.Data.ReportLocalReads:input_type -> forebay.v1.ReportLocalReadsRequest
+	52, // 72: forebay.v1.Data.UpdateBackingFile:input_type -> forebay.v1.UpdateBackingFileRequest
+	54, // 73: forebay.v1.Data.Prefetch:input_type -> forebay.v1.PrefetchRequest
+	58, // 74: forebay.v1.Data.UpdatePlan:input_type -> forebay.v1.UpdatePlanRequest
+	8,  // 75: forebay.v1.Data.Probe:input_type -> forebay.v1.ProbeRequest
+	2,  // 76: forebay.v1.Data.GetMissRatioCurve:input_type -> forebay.v1.GetMissRatioCurveRequest
+	5,  // 77: forebay.v1.Data.TraceReads:input_type -> forebay.v1.TraceReadsRequest
+	72, // 78: forebay.v1.Data.GetDiagnostics:input_type -> forebay.v1.GetDiagnosticsRequest
+	16, // 79: forebay.v1.Data.Read:output_type -> forebay.v1.ReadResponse
+	24, // 80: forebay.v1.Data.ReadFiles:output_type -> forebay.v1.ReadFilesResponse
+	16, // 81: forebay.v1.Data.ReadForPeer:output_type -> forebay.v1.ReadResponse
+	19, // 82: forebay.v1.Data.JoinBroadcast:output_type -> forebay.v1.JoinBroadcastResponse
+	22, // 83: forebay.v1.Data.OfferBlocks:output_type -> forebay.v1.OfferBlocksResponse
+	35, // 84: forebay.v1.Data.Write:output_type -> forebay.v1.WriteResponse
+	37, // 85: forebay.v1.Data.Commit:output_type -> forebay.v1.CommitResponse
+	29, // 86: forebay.v1.Data.BeginUpload:output_type -> forebay.v1.StoreUpload
+	31, // 87: forebay.v1.Data.UploadPart:output_type -> forebay.v1.UploadedPart
+	32, // 88: forebay.v1.Data.AbortUpload:output_type -> forebay.v1.AbortUploadResponse
+	40, // 89: forebay.v1.Data.FindBlocks:output_type -> forebay.v1.FindBlocksResponse
+	42, // 90: forebay.v1.Data.FreeFiles:output_type -> forebay.v1.FreeFilesResponse
+	44, // 91: forebay.v1.Data.Check:output_type -> forebay.v1.CheckResponse
+	46, // 92: forebay.v1.Data.CheckStore:output_type -> forebay.v1.CheckStoreResponse
+	62, // 93: forebay.v1.Data.ListUnderStore:output_type -> forebay.v1.ListUnderStoreResponse
+	48, // 94: forebay.v1.Data.OpenLocal:output_type -> forebay.v1.OpenLocalResponse
+	51, // 95: forebay.v1.Data.ReportLocalReads:output_type -> forebay.v1.ReportLocalReadsResponse
+	53, // 96: forebay.v1.Data.UpdateBackingFile:output_type -> forebay.v1.UpdateBackingFileResponse
+	56, // 97: forebay.v1.Data.Prefetch:output_type -> forebay.v1.PrefetchResponse
+	60, // 98: forebay.v1.Data.UpdatePlan:output_type -> forebay.v1.UpdatePlanResponse
+	9,  // 99: forebay.v1.Data.Probe:output_type -> forebay.v1.ProbeResponse
+	3,  // 100: forebay.v1.Data.GetMissRatioCurve:output_type -> forebay.v1.MissRatioCurve
+	6,  // 101: forebay.v1.Data.TraceReads:output_type -> forebay.v1.TraceReadsResponse
+	73, // 102: forebay.v1.Data.GetDiagnostics:output_type -> forebay.v1.Diagnostics
+	79, // [79:103] is the sub-list for method output_type
+	55, // [55:79] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_data_proto_init() }
@@ -4527,14 +4931,14 @@ func file_forebay_v1_data_proto_init() {
 		return
 	}
 	file_forebay_v1_common_proto_init()
-	file_forebay_v1_data_proto_msgTypes[28].OneofWrappers = []any{}
+	file_forebay_v1_data_proto_msgTypes[34].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_data_proto_rawDesc), len(file_forebay_v1_data_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   59,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

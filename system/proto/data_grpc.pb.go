@@ -26,6 +26,9 @@ const (
 	Data_OfferBlocks_FullMethodName       = "/forebay.v1.Data/OfferBlocks"
 	Data_Write_FullMethodName             = "/forebay.v1.Data/Write"
 	Data_Commit_FullMethodName            = "/forebay.v1.Data/Commit"
+	Data_BeginUpload_FullMethodName       = "/forebay.v1.Data/BeginUpload"
+	Data_UploadPart_FullMethodName        = "/forebay.v1.Data/UploadPart"
+	Data_AbortUpload_FullMethodName       = "/forebay.v1.Data/AbortUpload"
 	Data_FindBlocks_FullMethodName        = "/forebay.v1.Data/FindBlocks"
 	Data_FreeFiles_FullMethodName         = "/forebay.v1.Data/FreeFiles"
 	Data_Check_FullMethodName             = "/forebay.v1.Data/Check"
@@ -69,6 +72,14 @@ type DataClient interface {
 	Write(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, WriteResponse], error)
 	// Commit publishes or discards a prepared write. Only the leader calls it.
 	Commit(ctx context.Context, in *CommitRequest, opts ...grpc.CallOption) (*CommitResponse, error)
+	// BeginUpload starts an upload in parts in an under store, which any worker can continue. It fails
+	// with UNSUPPORTED_FEATURE if the store has none. Like the next two calls, it checks no permission.
+	BeginUpload(ctx context.Context, in *BeginUploadRequest, opts ...grpc.CallOption) (*StoreUpload, error)
+	// UploadPart passes a part on to the store. The first message has part, and may have a source. The
+	// data follows. Unless the stream ends with last, the store keeps any earlier part of that number.
+	UploadPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, UploadedPart], error)
+	// AbortUpload discards the parts of an upload. It succeeds if the store does not have it.
+	AbortUpload(ctx context.Context, in *StoreUpload, opts ...grpc.CallOption) (*AbortUploadResponse, error)
 	// FindBlocks returns the complete blocks that the worker has of some files. It does not count as
 	// an access. Only the leader calls it.
 	FindBlocks(ctx context.Context, in *FindBlocksRequest, opts ...grpc.CallOption) (*FindBlocksResponse, error)
@@ -202,6 +213,39 @@ func (c *dataClient) Commit(ctx context.Context, in *CommitRequest, opts ...grpc
 	return out, nil
 }
 
+func (c *dataClient) BeginUpload(ctx context.Context, in *BeginUploadRequest, opts ...grpc.CallOption) (*StoreUpload, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(StoreUpload)
+	err := c.cc.Invoke(ctx, Data_BeginUpload_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *dataClient) UploadPart(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[WriteRequest, UploadedPart], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[3], Data_UploadPart_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[WriteRequest, UploadedPart]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_UploadPartClient = grpc.ClientStreamingClient[WriteRequest, UploadedPart]
+
+func (c *dataClient) AbortUpload(ctx context.Context, in *StoreUpload, opts ...grpc.CallOption) (*AbortUploadResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AbortUploadResponse)
+	err := c.cc.Invoke(ctx, Data_AbortUpload_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *dataClient) FindBlocks(ctx context.Context, in *FindBlocksRequest, opts ...grpc.CallOption) (*FindBlocksResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(FindBlocksResponse)
@@ -324,7 +368,7 @@ func (c *dataClient) GetMissRatioCurve(ctx context.Context, in *GetMissRatioCurv
 
 func (c *dataClient) TraceReads(ctx context.Context, in *TraceReadsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[TraceReadsResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[3], Data_TraceReads_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Data_ServiceDesc.Streams[4], Data_TraceReads_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -378,6 +422,14 @@ type DataServer interface {
 	Write(grpc.ClientStreamingServer[WriteRequest, WriteResponse]) error
 	// Commit publishes or discards a prepared write. Only the leader calls it.
 	Commit(context.Context, *CommitRequest) (*CommitResponse, error)
+	// BeginUpload starts an upload in parts in an under store, which any worker can continue. It fails
+	// with UNSUPPORTED_FEATURE if the store has none. Like the next two calls, it checks no permission.
+	BeginUpload(context.Context, *BeginUploadRequest) (*StoreUpload, error)
+	// UploadPart passes a part on to the store. The first message has part, and may have a source. The
+	// data follows. Unless the stream ends with last, the store keeps any earlier part of that number.
+	UploadPart(grpc.ClientStreamingServer[WriteRequest, UploadedPart]) error
+	// AbortUpload discards the parts of an upload. It succeeds if the store does not have it.
+	AbortUpload(context.Context, *StoreUpload) (*AbortUploadResponse, error)
 	// FindBlocks returns the complete blocks that the worker has of some files. It does not count as
 	// an access. Only the leader calls it.
 	FindBlocks(context.Context, *FindBlocksRequest) (*FindBlocksResponse, error)
@@ -440,6 +492,15 @@ func (UnimplementedDataServer) Write(grpc.ClientStreamingServer[WriteRequest, Wr
 }
 func (UnimplementedDataServer) Commit(context.Context, *CommitRequest) (*CommitResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Commit not implemented")
+}
+func (UnimplementedDataServer) BeginUpload(context.Context, *BeginUploadRequest) (*StoreUpload, error) {
+	return nil, status.Error(codes.Unimplemented, "method BeginUpload not implemented")
+}
+func (UnimplementedDataServer) UploadPart(grpc.ClientStreamingServer[WriteRequest, UploadedPart]) error {
+	return status.Error(codes.Unimplemented, "method UploadPart not implemented")
+}
+func (UnimplementedDataServer) AbortUpload(context.Context, *StoreUpload) (*AbortUploadResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method AbortUpload not implemented")
 }
 func (UnimplementedDataServer) FindBlocks(context.Context, *FindBlocksRequest) (*FindBlocksResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method FindBlocks not implemented")
@@ -601,6 +662,49 @@ func _Data_Commit_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(DataServer).Commit(ctx, req.(*CommitRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_BeginUpload_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BeginUploadRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).BeginUpload(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_BeginUpload_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).BeginUpload(ctx, req.(*BeginUploadRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Data_UploadPart_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(DataServer).UploadPart(&grpc.GenericServerStream[WriteRequest, UploadedPart]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Data_UploadPartServer = grpc.ClientStreamingServer[WriteRequest, UploadedPart]
+
+func _Data_AbortUpload_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(StoreUpload)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DataServer).AbortUpload(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Data_AbortUpload_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DataServer).AbortUpload(ctx, req.(*StoreUpload))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -874,6 +978,14 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Data_Commit_Handler,
 		},
 		{
+			MethodName: "BeginUpload",
+			Handler:    _Data_BeginUpload_Handler,
+		},
+		{
+			MethodName: "AbortUpload",
+			Handler:    _Data_AbortUpload_Handler,
+		},
+		{
 			MethodName: "FindBlocks",
 			Handler:    _Data_FindBlocks_Handler,
 		},
@@ -940,6 +1052,11 @@ var Data_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Write",
 			Handler:       _Data_Write_Handler,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "UploadPart",
+			Handler:       _Data_UploadPart_Handler,
 			ClientStreams: true,
 		},
 		{

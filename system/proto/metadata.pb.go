@@ -79,6 +79,7 @@ const (
 	RecordKind_RECORD_KIND_UPLOAD      RecordKind = 3
 	RecordKind_RECORD_KIND_REVOCATION  RecordKind = 4 // the key is ROLE/NAME or serial/HEX
 	RecordKind_RECORD_KIND_MEMBERSHIP  RecordKind = 5 // a security.Membership
+	RecordKind_RECORD_KIND_PART        RecordKind = 6 // a part that a gateway has passed on to an under store
 )
 
 // Enum value maps for RecordKind.
@@ -90,6 +91,7 @@ var (
 		3: "RECORD_KIND_UPLOAD",
 		4: "RECORD_KIND_REVOCATION",
 		5: "RECORD_KIND_MEMBERSHIP",
+		6: "RECORD_KIND_PART",
 	}
 	RecordKind_value = map[string]int32{
 		"RECORD_KIND_UNSPECIFIED": 0,
@@ -98,6 +100,7 @@ var (
 		"RECORD_KIND_UPLOAD":      3,
 		"RECORD_KIND_REVOCATION":  4,
 		"RECORD_KIND_MEMBERSHIP":  5,
+		"RECORD_KIND_PART":        6,
 	}
 )
 
@@ -928,6 +931,7 @@ type Operation struct {
 	//	*Operation_CheckOverwrite
 	//	*Operation_LoadProperties
 	//	*Operation_SetTags
+	//	*Operation_RemoveFiles
 	//	*Operation_CreateCredential
 	//	*Operation_RevokeCredential
 	//	*Operation_ListCredentials
@@ -1336,6 +1340,15 @@ func (x *Operation) GetSetTags() *SetTags {
 	return nil
 }
 
+func (x *Operation) GetRemoveFiles() *RemoveFiles {
+	if x != nil {
+		if x, ok := x.Kind.(*Operation_RemoveFiles); ok {
+			return x.RemoveFiles
+		}
+	}
+	return nil
+}
+
 func (x *Operation) GetCreateCredential() *CreateCredential {
 	if x != nil {
 		if x, ok := x.Kind.(*Operation_CreateCredential); ok {
@@ -1582,6 +1595,10 @@ type Operation_SetTags struct {
 	SetTags *SetTags `protobuf:"bytes,61,opt,name=set_tags,json=setTags,proto3,oneof"`
 }
 
+type Operation_RemoveFiles struct {
+	RemoveFiles *RemoveFiles `protobuf:"bytes,62,opt,name=remove_files,json=removeFiles,proto3,oneof"`
+}
+
 type Operation_CreateCredential struct {
 	CreateCredential *CreateCredential `protobuf:"bytes,70,opt,name=create_credential,json=createCredential,proto3,oneof"`
 }
@@ -1697,6 +1714,8 @@ func (*Operation_CheckOverwrite) isOperation_Kind() {}
 func (*Operation_LoadProperties) isOperation_Kind() {}
 
 func (*Operation_SetTags) isOperation_Kind() {}
+
+func (*Operation_RemoveFiles) isOperation_Kind() {}
 
 func (*Operation_CreateCredential) isOperation_Kind() {}
 
@@ -5751,6 +5770,121 @@ func (x *Remove) GetDiscardSettings() bool {
 	return false
 }
 
+// RemoveFiles removes up to 1,000 persisted files of an object store with one request to it. It is
+// not atomic, and follows no links. It skips a file for which Remove would fail or need more, and
+// one that has another version by now. Result.files_affected counts the others.
+type RemoveFiles struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"` // a directory above all files, in their under-store mount
+	Files         []*RemovedFile         `protobuf:"bytes,2,rep,name=files,proto3" json:"files,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemoveFiles) Reset() {
+	*x = RemoveFiles{}
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemoveFiles) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemoveFiles) ProtoMessage() {}
+
+func (x *RemoveFiles) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemoveFiles.ProtoReflect.Descriptor instead.
+func (*RemoveFiles) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *RemoveFiles) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *RemoveFiles) GetFiles() []*RemovedFile {
+	if x != nil {
+		return x.Files
+	}
+	return nil
+}
+
+type RemovedFile struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Inode         uint64                 `protobuf:"varint,2,opt,name=inode,proto3" json:"inode,omitempty"`
+	Version       uint64                 `protobuf:"varint,3,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RemovedFile) Reset() {
+	*x = RemovedFile{}
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RemovedFile) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RemovedFile) ProtoMessage() {}
+
+func (x *RemovedFile) ProtoReflect() protoreflect.Message {
+	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RemovedFile.ProtoReflect.Descriptor instead.
+func (*RemovedFile) Descriptor() ([]byte, []int) {
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *RemovedFile) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *RemovedFile) GetInode() uint64 {
+	if x != nil {
+		return x.Inode
+	}
+	return 0
+}
+
+func (x *RemovedFile) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // SetAttribute sets the fields that are present.
 type SetAttribute struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -5774,7 +5908,7 @@ type SetAttribute struct {
 
 func (x *SetAttribute) Reset() {
 	*x = SetAttribute{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5786,7 +5920,7 @@ func (x *SetAttribute) String() string {
 func (*SetAttribute) ProtoMessage() {}
 
 func (x *SetAttribute) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[59]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5799,7 +5933,7 @@ func (x *SetAttribute) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetAttribute.ProtoReflect.Descriptor instead.
 func (*SetAttribute) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{59}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SetAttribute) GetPath() string {
@@ -5901,7 +6035,7 @@ type SetXattr struct {
 
 func (x *SetXattr) Reset() {
 	*x = SetXattr{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5913,7 +6047,7 @@ func (x *SetXattr) String() string {
 func (*SetXattr) ProtoMessage() {}
 
 func (x *SetXattr) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[60]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5926,7 +6060,7 @@ func (x *SetXattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetXattr.ProtoReflect.Descriptor instead.
 func (*SetXattr) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{60}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetXattr) GetPath() string {
@@ -5999,7 +6133,7 @@ type LoadProperties struct {
 
 func (x *LoadProperties) Reset() {
 	*x = LoadProperties{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6011,7 +6145,7 @@ func (x *LoadProperties) String() string {
 func (*LoadProperties) ProtoMessage() {}
 
 func (x *LoadProperties) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[61]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6024,7 +6158,7 @@ func (x *LoadProperties) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoadProperties.ProtoReflect.Descriptor instead.
 func (*LoadProperties) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{61}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *LoadProperties) GetPath() string {
@@ -6080,7 +6214,7 @@ type SetTags struct {
 
 func (x *SetTags) Reset() {
 	*x = SetTags{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6092,7 +6226,7 @@ func (x *SetTags) String() string {
 func (*SetTags) ProtoMessage() {}
 
 func (x *SetTags) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[62]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6105,7 +6239,7 @@ func (x *SetTags) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetTags.ProtoReflect.Descriptor instead.
 func (*SetTags) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{62}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetTags) GetPath() string {
@@ -6136,7 +6270,7 @@ type MountUfs struct {
 
 func (x *MountUfs) Reset() {
 	*x = MountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6148,7 +6282,7 @@ func (x *MountUfs) String() string {
 func (*MountUfs) ProtoMessage() {}
 
 func (x *MountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[63]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6161,7 +6295,7 @@ func (x *MountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUfs.ProtoReflect.Descriptor instead.
 func (*MountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{63}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *MountUfs) GetPath() string {
@@ -6219,7 +6353,7 @@ type UnmountUfs struct {
 
 func (x *UnmountUfs) Reset() {
 	*x = UnmountUfs{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6231,7 +6365,7 @@ func (x *UnmountUfs) String() string {
 func (*UnmountUfs) ProtoMessage() {}
 
 func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[64]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6244,7 +6378,7 @@ func (x *UnmountUfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmountUfs.ProtoReflect.Descriptor instead.
 func (*UnmountUfs) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{64}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *UnmountUfs) GetPath() string {
@@ -6292,7 +6426,7 @@ type ChangeMount struct {
 
 func (x *ChangeMount) Reset() {
 	*x = ChangeMount{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6304,7 +6438,7 @@ func (x *ChangeMount) String() string {
 func (*ChangeMount) ProtoMessage() {}
 
 func (x *ChangeMount) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[65]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6317,7 +6451,7 @@ func (x *ChangeMount) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeMount.ProtoReflect.Descriptor instead.
 func (*ChangeMount) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{65}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ChangeMount) GetPath() string {
@@ -6372,7 +6506,7 @@ type MountUpdate struct {
 
 func (x *MountUpdate) Reset() {
 	*x = MountUpdate{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6384,7 +6518,7 @@ func (x *MountUpdate) String() string {
 func (*MountUpdate) ProtoMessage() {}
 
 func (x *MountUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[66]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6397,7 +6531,7 @@ func (x *MountUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MountUpdate.ProtoReflect.Descriptor instead.
 func (*MountUpdate) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{66}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *MountUpdate) GetSetOptions() map[string]string {
@@ -6453,7 +6587,7 @@ type Free struct {
 
 func (x *Free) Reset() {
 	*x = Free{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6465,7 +6599,7 @@ func (x *Free) String() string {
 func (*Free) ProtoMessage() {}
 
 func (x *Free) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[67]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6478,7 +6612,7 @@ func (x *Free) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Free.ProtoReflect.Descriptor instead.
 func (*Free) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{67}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Free) GetPath() string {
@@ -6505,7 +6639,7 @@ type Persist struct {
 
 func (x *Persist) Reset() {
 	*x = Persist{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6651,7 @@ func (x *Persist) String() string {
 func (*Persist) ProtoMessage() {}
 
 func (x *Persist) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[68]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6664,7 @@ func (x *Persist) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Persist.ProtoReflect.Descriptor instead.
 func (*Persist) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{68}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Persist) GetPath() string {
@@ -6556,7 +6690,7 @@ type Load struct {
 
 func (x *Load) Reset() {
 	*x = Load{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6568,7 +6702,7 @@ func (x *Load) String() string {
 func (*Load) ProtoMessage() {}
 
 func (x *Load) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[69]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6581,7 +6715,7 @@ func (x *Load) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Load.ProtoReflect.Descriptor instead.
 func (*Load) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{69}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Load) GetPath() string {
@@ -6655,7 +6789,7 @@ type LockFile struct {
 
 func (x *LockFile) Reset() {
 	*x = LockFile{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6667,7 +6801,7 @@ func (x *LockFile) String() string {
 func (*LockFile) ProtoMessage() {}
 
 func (x *LockFile) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[70]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6680,7 +6814,7 @@ func (x *LockFile) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LockFile.ProtoReflect.Descriptor instead.
 func (*LockFile) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{70}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *LockFile) GetPath() string {
@@ -6754,7 +6888,7 @@ type FileLock struct {
 
 func (x *FileLock) Reset() {
 	*x = FileLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6766,7 +6900,7 @@ func (x *FileLock) String() string {
 func (*FileLock) ProtoMessage() {}
 
 func (x *FileLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[71]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6779,7 +6913,7 @@ func (x *FileLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileLock.ProtoReflect.Descriptor instead.
 func (*FileLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{71}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *FileLock) GetFlock() bool {
@@ -6833,7 +6967,7 @@ type ListLocks struct {
 
 func (x *ListLocks) Reset() {
 	*x = ListLocks{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6845,7 +6979,7 @@ func (x *ListLocks) String() string {
 func (*ListLocks) ProtoMessage() {}
 
 func (x *ListLocks) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[72]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6858,7 +6992,7 @@ func (x *ListLocks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocks.ProtoReflect.Descriptor instead.
 func (*ListLocks) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{72}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListLocks) GetPath() string {
@@ -6881,7 +7015,7 @@ type HeldLock struct {
 
 func (x *HeldLock) Reset() {
 	*x = HeldLock{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[73]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6893,7 +7027,7 @@ func (x *HeldLock) String() string {
 func (*HeldLock) ProtoMessage() {}
 
 func (x *HeldLock) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[73]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6906,7 +7040,7 @@ func (x *HeldLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldLock.ProtoReflect.Descriptor instead.
 func (*HeldLock) Descriptor() ([]byte, []int) {
-	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{73}
+	return file_forebay_v1_metadata_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *HeldLock) GetLock() *FileLock {
@@ -6940,7 +7074,7 @@ type SnapshotFiles_Chunk struct {
 
 func (x *SnapshotFiles_Chunk) Reset() {
 	*x = SnapshotFiles_Chunk{}
-	mi := &file_forebay_v1_metadata_proto_msgTypes[74]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6952,7 +7086,7 @@ func (x *SnapshotFiles_Chunk) String() string {
 func (*SnapshotFiles_Chunk) ProtoMessage() {}
 
 func (x *SnapshotFiles_Chunk) ProtoReflect() protoreflect.Message {
-	mi := &file_forebay_v1_metadata_proto_msgTypes[74]
+	mi := &file_forebay_v1_metadata_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7049,7 +7183,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\acluster\x18\x05 \x01(\v2\x13.forebay.v1.ClusterR\acluster\x12!\n" +
 	"\fblock_tokens\x18\x06 \x01(\bR\vblockTokens\x12$\n" +
 	"\x0equeue_delay_ns\x18\a \x01(\x03R\fqueueDelayNs\x120\n" +
-	"\amasters\x18\b \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\x80\x17\n" +
+	"\amasters\x18\b \x01(\v2\x16.forebay.v1.MasterListR\amasters\"\xbe\x17\n" +
 	"\tOperation\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x1b\n" +
 	"\tno_follow\x18\x03 \x01(\bR\bnoFollow\x126\n" +
@@ -7103,7 +7237,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\tset_share\x180 \x01(\v2\x14.forebay.v1.SetShareH\x00R\bsetShare\x12E\n" +
 	"\x0fcheck_overwrite\x181 \x01(\v2\x1a.forebay.v1.CheckOverwriteH\x00R\x0echeckOverwrite\x12E\n" +
 	"\x0fload_properties\x18< \x01(\v2\x1a.forebay.v1.LoadPropertiesH\x00R\x0eloadProperties\x120\n" +
-	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTags\x12K\n" +
+	"\bset_tags\x18= \x01(\v2\x13.forebay.v1.SetTagsH\x00R\asetTags\x12<\n" +
+	"\fremove_files\x18> \x01(\v2\x17.forebay.v1.RemoveFilesH\x00R\vremoveFiles\x12K\n" +
 	"\x11create_credential\x18F \x01(\v2\x1c.forebay.v1.CreateCredentialH\x00R\x10createCredential\x12K\n" +
 	"\x11revoke_credential\x18G \x01(\v2\x1c.forebay.v1.RevokeCredentialH\x00R\x10revokeCredential\x12H\n" +
 	"\x10list_credentials\x18H \x01(\v2\x1b.forebay.v1.ListCredentialsH\x00R\x0flistCredentials\x12B\n" +
@@ -7491,7 +7626,14 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x05force\x18\b \x01(\bR\x05force\x12\x14\n" +
 	"\x05prune\x18\t \x01(\bR\x05prune\x12)\n" +
 	"\x10discard_settings\x18\n" +
-	" \x01(\bR\x0fdiscardSettings\"\xd5\x03\n" +
+	" \x01(\bR\x0fdiscardSettings\"P\n" +
+	"\vRemoveFiles\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12-\n" +
+	"\x05files\x18\x02 \x03(\v2\x17.forebay.v1.RemovedFileR\x05files\"Q\n" +
+	"\vRemovedFile\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\tR\x04path\x12\x14\n" +
+	"\x05inode\x18\x02 \x01(\x04R\x05inode\x12\x18\n" +
+	"\aversion\x18\x03 \x01(\x04R\aversion\"\xd5\x03\n" +
 	"\fSetAttribute\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1c\n" +
 	"\trecursive\x18\x02 \x01(\bR\trecursive\x12\x17\n" +
@@ -7607,7 +7749,7 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x06client\x18\x03 \x01(\tR\x06client**\n" +
 	"\vConsistency\x12\x10\n" +
 	"\fLINEARIZABLE\x10\x00\x12\t\n" +
-	"\x05STALE\x10\x01*\xb2\x01\n" +
+	"\x05STALE\x10\x01*\xc8\x01\n" +
 	"\n" +
 	"RecordKind\x12\x1b\n" +
 	"\x17RECORD_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
@@ -7615,7 +7757,8 @@ const file_forebay_v1_metadata_proto_rawDesc = "" +
 	"\x17RECORD_KIND_PUBLIC_PATH\x10\x02\x12\x16\n" +
 	"\x12RECORD_KIND_UPLOAD\x10\x03\x12\x1a\n" +
 	"\x16RECORD_KIND_REVOCATION\x10\x04\x12\x1a\n" +
-	"\x16RECORD_KIND_MEMBERSHIP\x10\x05*O\n" +
+	"\x16RECORD_KIND_MEMBERSHIP\x10\x05\x12\x14\n" +
+	"\x10RECORD_KIND_PART\x10\x06*O\n" +
 	"\aPurpose\x12\x10\n" +
 	"\fPURPOSE_READ\x10\x00\x12\x12\n" +
 	"\x0ePURPOSE_CHANGE\x10\x01\x12\x1e\n" +
@@ -7644,7 +7787,7 @@ func file_forebay_v1_metadata_proto_rawDescGZIP() []byte {
 }
 
 var file_forebay_v1_metadata_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_forebay_v1_metadata_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_forebay_v1_metadata_proto_goTypes = []any{
 	(Consistency)(0),            // 0: forebay.v1.Consistency
 	(RecordKind)(0),             // 1: forebay.v1.RecordKind
@@ -7708,61 +7851,63 @@ var file_forebay_v1_metadata_proto_goTypes = []any{
 	(*MakeDirectory)(nil),       // 59: forebay.v1.MakeDirectory
 	(*Rename)(nil),              // 60: forebay.v1.Rename
 	(*Remove)(nil),              // 61: forebay.v1.Remove
-	(*SetAttribute)(nil),        // 62: forebay.v1.SetAttribute
-	(*SetXattr)(nil),            // 63: forebay.v1.SetXattr
-	(*LoadProperties)(nil),      // 64: forebay.v1.LoadProperties
-	(*SetTags)(nil),             // 65: forebay.v1.SetTags
-	(*MountUfs)(nil),            // 66: forebay.v1.MountUfs
-	(*UnmountUfs)(nil),          // 67: forebay.v1.UnmountUfs
-	(*ChangeMount)(nil),         // 68: forebay.v1.ChangeMount
-	(*MountUpdate)(nil),         // 69: forebay.v1.MountUpdate
-	(*Free)(nil),                // 70: forebay.v1.Free
-	(*Persist)(nil),             // 71: forebay.v1.Persist
-	(*Load)(nil),                // 72: forebay.v1.Load
-	(*LockFile)(nil),            // 73: forebay.v1.LockFile
-	(*FileLock)(nil),            // 74: forebay.v1.FileLock
-	(*ListLocks)(nil),           // 75: forebay.v1.ListLocks
-	(*HeldLock)(nil),            // 76: forebay.v1.HeldLock
-	(*SnapshotFiles_Chunk)(nil), // 77: forebay.v1.SnapshotFiles.Chunk
-	nil,                         // 78: forebay.v1.CompleteFile.XattrsEntry
-	nil,                         // 79: forebay.v1.SetTags.TagsEntry
-	nil,                         // 80: forebay.v1.MountUfs.OptionsEntry
-	nil,                         // 81: forebay.v1.MountUpdate.SetOptionsEntry
-	(*Error)(nil),               // 82: forebay.v1.Error
-	(*Identity)(nil),            // 83: forebay.v1.Identity
-	(*Cluster)(nil),             // 84: forebay.v1.Cluster
-	(*MasterList)(nil),          // 85: forebay.v1.MasterList
-	(*FileStatus)(nil),          // 86: forebay.v1.FileStatus
-	(*Mount)(nil),               // 87: forebay.v1.Mount
-	(*WorkerInfo)(nil),          // 88: forebay.v1.WorkerInfo
-	(*Unmappable)(nil),          // 89: forebay.v1.Unmappable
-	(*SnapshotGrant)(nil),       // 90: forebay.v1.SnapshotGrant
-	(*DatasetSnapshot)(nil),     // 91: forebay.v1.DatasetSnapshot
-	(*FileRef)(nil),             // 92: forebay.v1.FileRef
-	(*WriteHeader)(nil),         // 93: forebay.v1.WriteHeader
-	(WriteType)(0),              // 94: forebay.v1.WriteType
-	(*ShareUsage)(nil),          // 95: forebay.v1.ShareUsage
-	(*FileAccess)(nil),          // 96: forebay.v1.FileAccess
-	(*PreparedWrite)(nil),       // 97: forebay.v1.PreparedWrite
-	(*ManifestRef)(nil),         // 98: forebay.v1.ManifestRef
+	(*RemoveFiles)(nil),         // 62: forebay.v1.RemoveFiles
+	(*RemovedFile)(nil),         // 63: forebay.v1.RemovedFile
+	(*SetAttribute)(nil),        // 64: forebay.v1.SetAttribute
+	(*SetXattr)(nil),            // 65: forebay.v1.SetXattr
+	(*LoadProperties)(nil),      // 66: forebay.v1.LoadProperties
+	(*SetTags)(nil),             // 67: forebay.v1.SetTags
+	(*MountUfs)(nil),            // 68: forebay.v1.MountUfs
+	(*UnmountUfs)(nil),          // 69: forebay.v1.UnmountUfs
+	(*ChangeMount)(nil),         // 70: forebay.v1.ChangeMount
+	(*MountUpdate)(nil),         // 71: forebay.v1.MountUpdate
+	(*Free)(nil),                // 72: forebay.v1.Free
+	(*Persist)(nil),             // 73: forebay.v1.Persist
+	(*Load)(nil),                // 74: forebay.v1.Load
+	(*LockFile)(nil),            // 75: forebay.v1.LockFile
+	(*FileLock)(nil),            // 76: forebay.v1.FileLock
+	(*ListLocks)(nil),           // 77: forebay.v1.ListLocks
+	(*HeldLock)(nil),            // 78: forebay.v1.HeldLock
+	(*SnapshotFiles_Chunk)(nil), // 79: forebay.v1.SnapshotFiles.Chunk
+	nil,                         // 80: forebay.v1.CompleteFile.XattrsEntry
+	nil,                         // 81: forebay.v1.SetTags.TagsEntry
+	nil,                         // 82: forebay.v1.MountUfs.OptionsEntry
+	nil,                         // 83: forebay.v1.MountUpdate.SetOptionsEntry
+	(*Error)(nil),               // 84: forebay.v1.Error
+	(*Identity)(nil),            // 85: forebay.v1.Identity
+	(*Cluster)(nil),             // 86: forebay.v1.Cluster
+	(*MasterList)(nil),          // 87: forebay.v1.MasterList
+	(*FileStatus)(nil),          // 88: forebay.v1.FileStatus
+	(*Mount)(nil),               // 89: forebay.v1.Mount
+	(*WorkerInfo)(nil),          // 90: forebay.v1.WorkerInfo
+	(*Unmappable)(nil),          // 91: forebay.v1.Unmappable
+	(*SnapshotGrant)(nil),       // 92: forebay.v1.SnapshotGrant
+	(*DatasetSnapshot)(nil),     // 93: forebay.v1.DatasetSnapshot
+	(*FileRef)(nil),             // 94: forebay.v1.FileRef
+	(*WriteHeader)(nil),         // 95: forebay.v1.WriteHeader
+	(WriteType)(0),              // 96: forebay.v1.WriteType
+	(*ShareUsage)(nil),          // 97: forebay.v1.ShareUsage
+	(*FileAccess)(nil),          // 98: forebay.v1.FileAccess
+	(*PreparedWrite)(nil),       // 99: forebay.v1.PreparedWrite
+	(*ManifestRef)(nil),         // 100: forebay.v1.ManifestRef
 }
 var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	6,   // 0: forebay.v1.ReadIndexRequest.queries:type_name -> forebay.v1.FreshnessQuery
-	82,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
-	83,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
+	84,  // 1: forebay.v1.CallbackResponse.end:type_name -> forebay.v1.Error
+	85,  // 2: forebay.v1.OperationBatch.identity:type_name -> forebay.v1.Identity
 	12,  // 3: forebay.v1.OperationBatch.operations:type_name -> forebay.v1.Operation
 	0,   // 4: forebay.v1.OperationBatch.consistency:type_name -> forebay.v1.Consistency
-	84,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
+	86,  // 5: forebay.v1.OperationBatch.cluster:type_name -> forebay.v1.Cluster
 	13,  // 6: forebay.v1.ResultBatch.results:type_name -> forebay.v1.Result
-	82,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
-	84,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
-	85,  // 9: forebay.v1.ResultBatch.masters:type_name -> forebay.v1.MasterList
+	84,  // 7: forebay.v1.ResultBatch.error:type_name -> forebay.v1.Error
+	86,  // 8: forebay.v1.ResultBatch.cluster:type_name -> forebay.v1.Cluster
+	87,  // 9: forebay.v1.ResultBatch.masters:type_name -> forebay.v1.MasterList
 	42,  // 10: forebay.v1.Operation.get_status:type_name -> forebay.v1.GetStatus
 	44,  // 11: forebay.v1.Operation.list_status:type_name -> forebay.v1.ListStatus
 	46,  // 12: forebay.v1.Operation.locate_blocks:type_name -> forebay.v1.LocateBlocks
 	48,  // 13: forebay.v1.Operation.list_mounts:type_name -> forebay.v1.ListMounts
 	49,  // 14: forebay.v1.Operation.list_workers:type_name -> forebay.v1.ListWorkers
-	75,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
+	77,  // 15: forebay.v1.Operation.list_locks:type_name -> forebay.v1.ListLocks
 	45,  // 16: forebay.v1.Operation.note_access:type_name -> forebay.v1.NoteAccess
 	35,  // 17: forebay.v1.Operation.get_usage:type_name -> forebay.v1.GetUsage
 	36,  // 18: forebay.v1.Operation.list_quotas:type_name -> forebay.v1.ListQuotas
@@ -7779,103 +7924,105 @@ var file_forebay_v1_metadata_proto_depIdxs = []int32{
 	59,  // 29: forebay.v1.Operation.make_directory:type_name -> forebay.v1.MakeDirectory
 	60,  // 30: forebay.v1.Operation.rename:type_name -> forebay.v1.Rename
 	61,  // 31: forebay.v1.Operation.remove:type_name -> forebay.v1.Remove
-	62,  // 32: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
-	63,  // 33: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
-	66,  // 34: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
-	67,  // 35: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
-	70,  // 36: forebay.v1.Operation.free:type_name -> forebay.v1.Free
-	71,  // 37: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
-	72,  // 38: forebay.v1.Operation.load:type_name -> forebay.v1.Load
+	64,  // 32: forebay.v1.Operation.set_attribute:type_name -> forebay.v1.SetAttribute
+	65,  // 33: forebay.v1.Operation.set_xattr:type_name -> forebay.v1.SetXattr
+	68,  // 34: forebay.v1.Operation.mount:type_name -> forebay.v1.MountUfs
+	69,  // 35: forebay.v1.Operation.unmount:type_name -> forebay.v1.UnmountUfs
+	72,  // 36: forebay.v1.Operation.free:type_name -> forebay.v1.Free
+	73,  // 37: forebay.v1.Operation.persist:type_name -> forebay.v1.Persist
+	74,  // 38: forebay.v1.Operation.load:type_name -> forebay.v1.Load
 	58,  // 39: forebay.v1.Operation.abandon_file:type_name -> forebay.v1.AbandonFile
-	68,  // 40: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
-	73,  // 41: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
+	70,  // 40: forebay.v1.Operation.change_mount:type_name -> forebay.v1.ChangeMount
+	75,  // 41: forebay.v1.Operation.lock_file:type_name -> forebay.v1.LockFile
 	37,  // 42: forebay.v1.Operation.set_quota:type_name -> forebay.v1.SetQuota
 	29,  // 43: forebay.v1.Operation.put_record:type_name -> forebay.v1.PutRecord
 	40,  // 44: forebay.v1.Operation.set_share:type_name -> forebay.v1.SetShare
 	55,  // 45: forebay.v1.Operation.check_overwrite:type_name -> forebay.v1.CheckOverwrite
-	64,  // 46: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
-	65,  // 47: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
-	31,  // 48: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
-	32,  // 49: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
-	33,  // 50: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
-	14,  // 51: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
-	15,  // 52: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
-	16,  // 53: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
-	17,  // 54: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
-	19,  // 55: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
-	20,  // 56: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
-	21,  // 57: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
-	82,  // 58: forebay.v1.Result.error:type_name -> forebay.v1.Error
-	86,  // 59: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
-	86,  // 60: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
-	47,  // 61: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
-	87,  // 62: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
-	88,  // 63: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
-	76,  // 64: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
-	41,  // 65: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
-	89,  // 66: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
-	82,  // 67: forebay.v1.Result.omission:type_name -> forebay.v1.Error
-	34,  // 68: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
-	82,  // 69: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
-	28,  // 70: forebay.v1.Result.records:type_name -> forebay.v1.Record
-	23,  // 71: forebay.v1.Result.route:type_name -> forebay.v1.Route
-	43,  // 72: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
-	38,  // 73: forebay.v1.Result.shares:type_name -> forebay.v1.Share
-	22,  // 74: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
-	90,  // 75: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
-	91,  // 76: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
-	91,  // 77: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
-	92,  // 78: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
-	77,  // 79: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
-	18,  // 80: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	18,  // 81: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
-	92,  // 82: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
-	92,  // 83: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
-	24,  // 84: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
-	93,  // 85: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
-	51,  // 86: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
-	92,  // 87: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
-	94,  // 88: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
-	92,  // 89: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
-	93,  // 90: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
-	1,   // 91: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
-	28,  // 92: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
-	1,   // 93: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
-	83,  // 94: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
-	95,  // 95: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
-	2,   // 96: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
-	96,  // 97: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
-	51,  // 98: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
-	94,  // 99: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
-	97,  // 100: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
-	47,  // 101: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
-	94,  // 102: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
-	78,  // 103: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
-	92,  // 104: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
-	79,  // 105: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
-	80,  // 106: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
-	69,  // 107: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
-	81,  // 108: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
-	74,  // 109: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
-	74,  // 110: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
-	98,  // 111: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
-	10,  // 112: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
-	10,  // 113: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
-	5,   // 114: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
-	3,   // 115: forebay.v1.Followers.Announce:input_type -> forebay.v1.AnnounceRequest
-	8,   // 116: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
-	8,   // 117: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
-	11,  // 118: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
-	11,  // 119: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
-	7,   // 120: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
-	4,   // 121: forebay.v1.Followers.Announce:output_type -> forebay.v1.AnnounceResponse
-	9,   // 122: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
-	9,   // 123: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
-	118, // [118:124] is the sub-list for method output_type
-	112, // [112:118] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	66,  // 46: forebay.v1.Operation.load_properties:type_name -> forebay.v1.LoadProperties
+	67,  // 47: forebay.v1.Operation.set_tags:type_name -> forebay.v1.SetTags
+	62,  // 48: forebay.v1.Operation.remove_files:type_name -> forebay.v1.RemoveFiles
+	31,  // 49: forebay.v1.Operation.create_credential:type_name -> forebay.v1.CreateCredential
+	32,  // 50: forebay.v1.Operation.revoke_credential:type_name -> forebay.v1.RevokeCredential
+	33,  // 51: forebay.v1.Operation.list_credentials:type_name -> forebay.v1.ListCredentials
+	14,  // 52: forebay.v1.Operation.list_snapshots:type_name -> forebay.v1.ListSnapshots
+	15,  // 53: forebay.v1.Operation.add_snapshot:type_name -> forebay.v1.AddSnapshot
+	16,  // 54: forebay.v1.Operation.set_snapshot_access:type_name -> forebay.v1.SetSnapshotAccess
+	17,  // 55: forebay.v1.Operation.remove_snapshot:type_name -> forebay.v1.RemoveSnapshot
+	19,  // 56: forebay.v1.Operation.pin_snapshot:type_name -> forebay.v1.PinSnapshot
+	20,  // 57: forebay.v1.Operation.free_snapshot:type_name -> forebay.v1.FreeSnapshot
+	21,  // 58: forebay.v1.Operation.locate_files:type_name -> forebay.v1.LocateFiles
+	84,  // 59: forebay.v1.Result.error:type_name -> forebay.v1.Error
+	88,  // 60: forebay.v1.Result.status:type_name -> forebay.v1.FileStatus
+	88,  // 61: forebay.v1.Result.entries:type_name -> forebay.v1.FileStatus
+	47,  // 62: forebay.v1.Result.blocks:type_name -> forebay.v1.BlockLocations
+	89,  // 63: forebay.v1.Result.mounts:type_name -> forebay.v1.Mount
+	90,  // 64: forebay.v1.Result.workers:type_name -> forebay.v1.WorkerInfo
+	78,  // 65: forebay.v1.Result.locks:type_name -> forebay.v1.HeldLock
+	41,  // 66: forebay.v1.Result.directory_times:type_name -> forebay.v1.DirectoryTime
+	91,  // 67: forebay.v1.Result.unmappable:type_name -> forebay.v1.Unmappable
+	84,  // 68: forebay.v1.Result.omission:type_name -> forebay.v1.Error
+	34,  // 69: forebay.v1.Result.usage:type_name -> forebay.v1.Usage
+	84,  // 70: forebay.v1.Result.skipped:type_name -> forebay.v1.Error
+	28,  // 71: forebay.v1.Result.records:type_name -> forebay.v1.Record
+	23,  // 72: forebay.v1.Result.route:type_name -> forebay.v1.Route
+	43,  // 73: forebay.v1.Result.cache_lease:type_name -> forebay.v1.CacheLease
+	38,  // 74: forebay.v1.Result.shares:type_name -> forebay.v1.Share
+	22,  // 75: forebay.v1.Result.resolved:type_name -> forebay.v1.Resolved
+	92,  // 76: forebay.v1.Result.snapshot_grant:type_name -> forebay.v1.SnapshotGrant
+	93,  // 77: forebay.v1.Result.snapshots:type_name -> forebay.v1.DatasetSnapshot
+	93,  // 78: forebay.v1.AddSnapshot.snapshot:type_name -> forebay.v1.DatasetSnapshot
+	94,  // 79: forebay.v1.SnapshotFiles.files:type_name -> forebay.v1.FileRef
+	79,  // 80: forebay.v1.SnapshotFiles.chunks:type_name -> forebay.v1.SnapshotFiles.Chunk
+	18,  // 81: forebay.v1.PinSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	18,  // 82: forebay.v1.FreeSnapshot.in:type_name -> forebay.v1.SnapshotFiles
+	94,  // 83: forebay.v1.LocateFiles.files:type_name -> forebay.v1.FileRef
+	94,  // 84: forebay.v1.Route.file:type_name -> forebay.v1.FileRef
+	24,  // 85: forebay.v1.Route.blocks:type_name -> forebay.v1.BlockRoute
+	95,  // 86: forebay.v1.Route.header:type_name -> forebay.v1.WriteHeader
+	51,  // 87: forebay.v1.BlockRoute.workers:type_name -> forebay.v1.PlacedWorker
+	94,  // 88: forebay.v1.RouteRead.file:type_name -> forebay.v1.FileRef
+	96,  // 89: forebay.v1.RouteWrite.write_type:type_name -> forebay.v1.WriteType
+	94,  // 90: forebay.v1.RenewTokens.reads:type_name -> forebay.v1.FileRef
+	95,  // 91: forebay.v1.RenewTokens.write:type_name -> forebay.v1.WriteHeader
+	1,   // 92: forebay.v1.PutRecord.kind:type_name -> forebay.v1.RecordKind
+	28,  // 93: forebay.v1.PutRecord.record:type_name -> forebay.v1.Record
+	1,   // 94: forebay.v1.ListRecords.kind:type_name -> forebay.v1.RecordKind
+	85,  // 95: forebay.v1.CreateCredential.identity:type_name -> forebay.v1.Identity
+	97,  // 96: forebay.v1.Share.usage:type_name -> forebay.v1.ShareUsage
+	2,   // 97: forebay.v1.GetStatus.purpose:type_name -> forebay.v1.Purpose
+	98,  // 98: forebay.v1.NoteAccess.files:type_name -> forebay.v1.FileAccess
+	51,  // 99: forebay.v1.Placement.workers:type_name -> forebay.v1.PlacedWorker
+	96,  // 100: forebay.v1.CreateFile.write_type:type_name -> forebay.v1.WriteType
+	99,  // 101: forebay.v1.CompleteFile.prepared:type_name -> forebay.v1.PreparedWrite
+	47,  // 102: forebay.v1.CompleteFile.blocks:type_name -> forebay.v1.BlockLocations
+	96,  // 103: forebay.v1.CompleteFile.write_type:type_name -> forebay.v1.WriteType
+	80,  // 104: forebay.v1.CompleteFile.xattrs:type_name -> forebay.v1.CompleteFile.XattrsEntry
+	63,  // 105: forebay.v1.RemoveFiles.files:type_name -> forebay.v1.RemovedFile
+	94,  // 106: forebay.v1.LoadProperties.snapshot_file:type_name -> forebay.v1.FileRef
+	81,  // 107: forebay.v1.SetTags.tags:type_name -> forebay.v1.SetTags.TagsEntry
+	82,  // 108: forebay.v1.MountUfs.options:type_name -> forebay.v1.MountUfs.OptionsEntry
+	71,  // 109: forebay.v1.ChangeMount.update:type_name -> forebay.v1.MountUpdate
+	83,  // 110: forebay.v1.MountUpdate.set_options:type_name -> forebay.v1.MountUpdate.SetOptionsEntry
+	76,  // 111: forebay.v1.LockFile.locks:type_name -> forebay.v1.FileLock
+	76,  // 112: forebay.v1.HeldLock.lock:type_name -> forebay.v1.FileLock
+	100, // 113: forebay.v1.SnapshotFiles.Chunk.ref:type_name -> forebay.v1.ManifestRef
+	10,  // 114: forebay.v1.Metadata.Execute:input_type -> forebay.v1.OperationBatch
+	10,  // 115: forebay.v1.Metadata.Stream:input_type -> forebay.v1.OperationBatch
+	5,   // 116: forebay.v1.Followers.ReadIndex:input_type -> forebay.v1.ReadIndexRequest
+	3,   // 117: forebay.v1.Followers.Announce:input_type -> forebay.v1.AnnounceRequest
+	8,   // 118: forebay.v1.Callbacks.Open:input_type -> forebay.v1.CallbackRequest
+	8,   // 119: forebay.v1.Callbacks.OpenMany:input_type -> forebay.v1.CallbackRequest
+	11,  // 120: forebay.v1.Metadata.Execute:output_type -> forebay.v1.ResultBatch
+	11,  // 121: forebay.v1.Metadata.Stream:output_type -> forebay.v1.ResultBatch
+	7,   // 122: forebay.v1.Followers.ReadIndex:output_type -> forebay.v1.ReadIndexResponse
+	4,   // 123: forebay.v1.Followers.Announce:output_type -> forebay.v1.AnnounceResponse
+	9,   // 124: forebay.v1.Callbacks.Open:output_type -> forebay.v1.CallbackResponse
+	9,   // 125: forebay.v1.Callbacks.OpenMany:output_type -> forebay.v1.CallbackResponse
+	120, // [120:126] is the sub-list for method output_type
+	114, // [114:120] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_forebay_v1_metadata_proto_init() }
@@ -7925,6 +8072,7 @@ func file_forebay_v1_metadata_proto_init() {
 		(*Operation_CheckOverwrite)(nil),
 		(*Operation_LoadProperties)(nil),
 		(*Operation_SetTags)(nil),
+		(*Operation_RemoveFiles)(nil),
 		(*Operation_CreateCredential)(nil),
 		(*Operation_RevokeCredential)(nil),
 		(*Operation_ListCredentials)(nil),
@@ -7940,15 +8088,15 @@ func file_forebay_v1_metadata_proto_init() {
 	file_forebay_v1_metadata_proto_msgTypes[34].OneofWrappers = []any{}
 	file_forebay_v1_metadata_proto_msgTypes[37].OneofWrappers = []any{}
 	file_forebay_v1_metadata_proto_msgTypes[54].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[59].OneofWrappers = []any{}
-	file_forebay_v1_metadata_proto_msgTypes[66].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[61].OneofWrappers = []any{}
+	file_forebay_v1_metadata_proto_msgTypes[68].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_forebay_v1_metadata_proto_rawDesc), len(file_forebay_v1_metadata_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   79,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -72,7 +72,7 @@ func readHead(m *pb.ReadResponse) vtMessage {
 func writeHead(m *pb.WriteRequest) vtMessage {
 	return &pb.WriteRequest{
 		Header: m.Header, Offset: m.Offset, Cache: m.Cache, Crc32C: m.Crc32C, Last: m.Last, Source: m.Source,
-		Rewrite: m.Rewrite, Length: m.Length, CloseStagingFile: m.CloseStagingFile,
+		Rewrite: m.Rewrite, Length: m.Length, CloseStagingFile: m.CloseStagingFile, Part: m.Part,
 	}
 }
 

@@ -185,7 +185,7 @@ func (r *Keyring) Check(p *Principal, now time.Time, request any) error {
 	case *proto.ProbeRequest, *proto.ListUnderStoreRequest, *proto.GetMissRatioCurveRequest,
 		*proto.TraceReadsRequest, *proto.GetDiagnosticsRequest, *proto.CommitRequest,
 		*proto.FindBlocksRequest, *proto.FreeFilesRequest, *proto.ReadForPeerRequest, *proto.OfferBlocksRequest,
-		*proto.JoinBroadcastRequest: // These need a trusted role.
+		*proto.JoinBroadcastRequest, *proto.BeginUploadRequest, *proto.StoreUpload: // These need a trusted role.
 		return nil
 	case *proto.CheckStoreRequest: // It reveals two bits, and an outage can outlast a token.
 		return nil
@@ -239,6 +239,12 @@ func (r *Keyring) checkWrite(p *Principal, now time.Time, m *proto.WriteRequest)
 	h := m.Header
 	if h == nil {
 		return nil
+	}
+
+	if h.Completion != nil { // The caller states the lengths of the parts.
+		if err := p.Require(Gateway|Admin, "complete an upload of the under store"); err != nil {
+			return err
+		}
 	}
 
 	if op, expiry := r.verify(p, h.File, nil); op == opRead && now.Before(expiry) && !h.ToUfs && p.Has(Worker|Admin) {
