@@ -32,7 +32,7 @@ var (
 		"VersionStorage", "ID", "Ancestors", "HasWriter",
 	}
 	// notRepeated are the methods that Retry calls only once. HasWriter and Sweep return no error.
-	notRepeated = []string{"Symlink", "HasWriter", "Sweep"}
+	notRepeated = []string{"BeginUpload", "PutPart", "Symlink", "HasWriter", "Sweep"}
 	// sentDuringOutage are the methods that the circuit breaker does not stop.
 	sentDuringOutage = []string{"Create", "HasWriter"}
 	// unlimitedSteps are the methods of a Writer that Throttle does not delay.

@@ -145,6 +145,15 @@ func (m *metered) intercept(ctx context.Context, c call, next func() error) erro
 	return err
 }
 
+// PutPart also counts the bytes of a part.
+func (m *metered) PutPart(ctx context.Context, u Upload, part Part, r io.Reader) (string, error) {
+	etag, err := m.wrapper.PutPart(ctx, u, part, r)
+	if err == nil {
+		m.c.ops[OpWrite].bytes.Add(part.Size)
+	}
+	return etag, err
+}
+
 // open counts a failure immediately, and a success when the reader is closed.
 func (m *metered) open(ctx context.Context, inner opener, path string, offset, length int64) (io.ReadCloser, error) {
 	call := m.begin(ctx, OpRead, path)

@@ -72,12 +72,26 @@ func (r *recorder) VersionStorage(context.Context, string, string) (dfs.Storage,
 	return dfs.Storage{}, r.record()
 }
 
+func (r *recorder) BeginUpload(context.Context, string, dfs.Properties) (string, error) {
+	return "", r.record()
+}
+
+func (r *recorder) PutPart(context.Context, ufs.Upload, ufs.Part, io.Reader) (string, error) {
+	return "", r.record()
+}
+
+func (r *recorder) CopyPart(context.Context, ufs.Upload, int, ufs.Extent) (string, error) {
+	return "", r.record()
+}
+
+func (r *recorder) AbortUpload(context.Context, ufs.Upload) error { return r.record() }
+
 func (r *recorder) MeasureEnforcement(context.Context) (ufs.Enforcement, error) {
 	return ufs.Enforcement{}, r.record()
 }
 
-func (r *recorder) Remove(context.Context, string) error        { return r.record() }
-func (r *recorder) RemoveFiles(context.Context, []string) error { return r.record() }
+func (r *recorder) Remove(context.Context, string) error             { return r.record() }
+func (r *recorder) RemoveFiles(context.Context, []ufs.Removal) error { return r.record() }
 func (r *recorder) Rename(context.Context, string, string, ufs.RenameOptions) error {
 	return r.record()
 }

@@ -25,6 +25,9 @@ type RenameOptions struct {
 	// Source has the fingerprint and the size of the file being renamed, or the DirectoryID of
 	// the directory, if the caller knows them.
 	Source Entry
+	// JustWritten reports that Source is a new object of one part that Forebay has just written,
+	// without any properties of its own.
+	JustWritten bool
 	// IfReplaces makes the rename of a file fail with Stale unless the target has the fingerprint
 	// Replaces.
 	IfReplaces bool

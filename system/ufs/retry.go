@@ -55,7 +55,7 @@ func Retry(h host.Host, s Store, o RetryOptions) Store {
 
 // retry implements Retry. It is safe for concurrent use. budget stays between 0 and o.Budget.
 //
-// List, Remove, Rename and Mkdir cannot just be repeated, so it overrides them.
+// List, Remove, RemoveFiles, Rename and Mkdir cannot just be repeated, so it overrides them.
 type retry struct {
 	*wrapper
 	h       host.Host

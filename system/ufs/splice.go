@@ -15,6 +15,8 @@ type Extent struct {
 	// Last is set if the object is expected to end with the extent. If it is longer, using the
 	// extent fails with Stale; see Condition.Size.
 	Last bool
+	// Final is set if no data follows the extent in the new object.
+	Final bool
 }
 
 // SpliceAlignmentBytes is the most that a Writer needs to receive through Write before it can

@@ -149,6 +149,9 @@ type CreateOptions struct {
 	// Symlink, if not empty, makes the object a symbolic link with this target. The writer then
 	// accepts no data. It is only for a SymlinkWriter.
 	Symlink string
+	// Completion, if not nil, is the content. The writer then accepts no data. It is only for an
+	// Uploader.
+	Completion *Completion
 }
 
 // Store is an under store. Paths are relative to its root and separated by "/", without a leading

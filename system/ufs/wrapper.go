@@ -134,9 +134,9 @@ func (w *wrapper) Remove(ctx context.Context, path string) error {
 }
 
 // RemoveFiles implements BatchRemover. It costs one request for each file, as in S3's limits.
-func (w *wrapper) RemoveFiles(ctx context.Context, paths []string) error {
-	c := call{op: OpRemove, name: "remove", path: paths[0], extraRequests: len(paths) - 1, permanent: true}
-	return send(ctx, w, c, func(s BatchRemover) error { return s.RemoveFiles(ctx, paths) })
+func (w *wrapper) RemoveFiles(ctx context.Context, files []Removal) error {
+	c := call{op: OpRemove, name: "remove", path: files[0].Path, extraRequests: len(files) - 1, once: true}
+	return send(ctx, w, c, func(s BatchRemover) error { return s.RemoveFiles(ctx, files) })
 }
 
 // Rename implements Store.

@@ -251,7 +251,7 @@ func (s *sweeper) removeFiles(ctx context.Context, paths []string) error {
 		return dfs.Errorf(dfs.Unavailable, opSweep, s.Dir, "the repository's lock has expired: retry")
 	}
 
-	if err := ufs.RemoveFiles(ctx, s.Store, paths); err != nil {
+	if err := ufs.RemoveFiles(ctx, s.Store, ufs.RemovalsOf(paths...)); err != nil {
 		return err
 	}
 	s.removed += int64(len(paths))

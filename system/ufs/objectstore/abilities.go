@@ -24,7 +24,7 @@ type abilities struct {
 	moves             tested[bool]
 	encryption        tested[dfs.Storage]
 
-	rewrittenBytes atomic.Int64 // by renames; see maxUntestedRewriteBytes
+	rewrittenBytes atomic.Int64 // by renames and copies; see maxUntestedRewriteBytes
 	encrypts       atomic.Bool  // new objects are encrypted although their requests do not ask for it
 	copiedPart     atomic.Bool  // a part has been copied
 	noPartCopies   atomic.Bool

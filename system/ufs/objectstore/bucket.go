@@ -52,6 +52,26 @@ type Rewriter interface {
 	PutCopy(ctx context.Context, source Object, to string, body *Body, c ufs.Condition) (version string, err error)
 }
 
+// PropertyCopier is implemented by buckets whose copies can have other properties than their source.
+type PropertyCopier interface {
+	// CopyAs is like Bucket.Copy, but the new object gets the properties p, as in Bucket.Put.
+	CopyAs(ctx context.Context, source Object, to string, p dfs.Properties, c ufs.Condition) (version string, err error)
+}
+
+// UploadResumer is implemented by buckets whose uploads are Abandonable, and need only their ID.
+type UploadResumer interface {
+	// ResumeUpload sends no request.
+	ResumeUpload(key, id string) ResumedUpload
+}
+
+// ResumedUpload is an upload that another process may have started.
+type ResumedUpload interface {
+	Upload
+	PartCopier
+	// StreamPart is like PutPart for data that can be read only once, and so has no checksum.
+	StreamPart(ctx context.Context, number int, r io.Reader, sizeBytes int64) (Part, error)
+}
+
 // BatchDeleter is implemented by buckets that can delete many objects in one request.
 type BatchDeleter interface {
 	// DeleteBatch deletes up to ufs.RemoveBatchFiles objects, and returns the errors by key. It
@@ -176,11 +196,7 @@ type PartCopier interface {
 }
 
 // Part is a part of an upload.
-type Part struct {
-	Number int
-	ETag   string
-	Size   int64 // bytes
-}
+type Part = ufs.Part
 
 // Config describes a bucket, and the prefix in it that is the root of a Store.
 type Config struct {

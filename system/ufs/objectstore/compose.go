@@ -24,15 +24,23 @@ func (s *Store) CanSplice() bool {
 
 // Splice implements ufs.Writer with parts that the server copies. Every part but the last must have
 // MinPartBytes, so it refuses a shorter extent, and any extent that follows less data than that.
-// The copies continue in the background, and a later call reports their errors.
+// The copies continue in the background, and a later call reports their errors. The copy of a whole
+// object may need no parts.
 func (w *writer) Splice(e ufs.Extent) (bool, error) {
 	if w.sealed {
 		return false, ufs.ErrWriterState("write", w.path)
 	}
 
+	whole := w.size == 0 && e.Path != "" && e.Offset == 0 && e.Last && e.Final
+	if whole {
+		if copies, err := w.copyWhole(e); copies || err != nil {
+			return copies, err
+		}
+	}
+
+	short := e.Length < MinPartBytes && !(whole && e.Length > tinyBytes)
 	count := (e.Length + MaxCopyPartBytes - 1) / MaxCopyPartBytes
-	if !w.s.CanSplice() || e.Path == "" || e.Length < MinPartBytes ||
-		int64(len(w.parts))+count+1 > int64(w.s.cfg.MaxParts) {
+	if !w.s.CanSplice() || e.Path == "" || short || int64(len(w.parts))+count+1 > int64(w.s.cfg.MaxParts) {
 		return false, nil
 	}
 
@@ -83,26 +91,38 @@ func (w *writer) cannotCopy(p *pendingPart) bool {
 
 // copyPart copies a range of an object into the part with the given number.
 func (w *writer) copyPart(ctx context.Context, number int, source ufs.Extent) (part Part, err error) {
-	const op = "copy from"
 	if err := w.copies.Acquire(ctx, 1); err != nil {
-		return part, dfs.Wrap(err, op, source.Path)
+		return part, dfs.Wrap(err, opCopyFrom, source.Path)
 	}
 	defer w.copies.Release(1)
+	return w.s.copyExtent(ctx, w.upload.(PartCopier), number, source)
+}
 
-	object, err := w.s.head(ctx, op, w.s.key(source.Path))
-	longer := source.Last && object.Size > source.Offset+source.Length
-	if dfs.IsKind(err, dfs.NotFound) || (err == nil && (object.Version != source.Fingerprint || longer)) {
-		return part, ufs.ErrChanged(source)
-	} else if err != nil {
+const opCopyFrom = "copy from"
+
+// objectOf returns the object of an extent, or Stale if that has changed.
+func (s *Store) objectOf(ctx context.Context, e ufs.Extent) (Object, error) {
+	object, err := s.head(ctx, opCopyFrom, s.key(e.Path))
+	longer := e.Last && object.Size > e.Offset+e.Length
+	if dfs.IsKind(err, dfs.NotFound) || (err == nil && (object.Version != e.Fingerprint || longer)) {
+		return object, ufs.ErrChanged(e)
+	}
+	return object, err
+}
+
+// copyExtent has the server copy source into a part of an upload.
+func (s *Store) copyExtent(ctx context.Context, to PartCopier, number int, source ufs.Extent) (part Part, err error) {
+	object, err := s.objectOf(ctx, source)
+	if err != nil {
 		return part, err
 	}
 
-	part, err = w.upload.(PartCopier).CopyPart(ctx, number, object, source.Offset, source.Length)
-	switch err = w.s.convert(err, op, object.Key); {
+	part, err = to.CopyPart(ctx, number, object, source.Offset, source.Length)
+	switch err = s.convert(err, opCopyFrom, object.Key); {
 	case err == nil:
-		w.s.abilities.copiedPart.Store(true)
+		s.abilities.copiedPart.Store(true)
 	case errors.Is(err, ErrNoPartCopies):
-		w.s.abilities.noPartCopies.Store(true)
+		s.abilities.noPartCopies.Store(true)
 	case dfs.IsKind(err, dfs.Conflict):
 		return part, ufs.ErrChanged(source)
 	}

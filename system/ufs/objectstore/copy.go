@@ -17,16 +17,18 @@ import (
 )
 
 // Swift and many servers for S3 ignore the condition on the target of a copy. A conditional copy
-// there writes a small object again. A large one is assembled from parts that the server copies in
+// there writes a tiny object again. Any other is assembled from parts that the server copies in
 // parallel. Both end with a request whose condition those servers do enforce.
 const (
-	// maxRewriteBytes is the size up to which an object is written again. That keeps the ETag of
-	// every object that Forebay writes in one request by default.
-	maxRewriteBytes = DefaultPartBytes
+	// tinyBytes is the size up to which an object is written again. Its transfer then costs about as
+	// much as the further requests of an upload in parts.
+	tinyBytes = 256 << 10
+	// maxWholeCopyBytes is the size up to which one request is as fast as parts.
+	maxWholeCopyBytes = DefaultPartBytes
 	// conditionalCopyPartBytes is the size of the parts of a larger object.
 	conditionalCopyPartBytes = 256 << 20
-	// maxUntestedRewriteBytes is how much a store writes again before it spends a dozen requests on
-	// testing whether that is necessary.
+	// maxUntestedRewriteBytes is how much a store copies in those ways before it spends a dozen
+	// requests on testing whether that is necessary.
 	maxUntestedRewriteBytes = 1 << 20
 )
 
@@ -41,6 +43,8 @@ type copyOptions struct {
 	atMostOnce bool
 	// sizeBytes is the size that the source is expected to have.
 	sizeBytes int64
+	// known, if not nil, saves a Head of the source. The copy fails with Conflict if it is outdated.
+	known *Object
 	// replaces is how the object at the target is stored, if there is one.
 	replaces dfs.Storage
 	// started, if not nil, is set before a request that can change the target. It is required
@@ -54,26 +58,29 @@ type copyOptions struct {
 func (s *Store) copy(ctx context.Context, from, to string, o copyOptions) (source Object, version string, err error) {
 	rewriter, _ := s.bucket().(Rewriter)
 	rewrites := rewriter != nil && o.condition != ufs.Condition{}
-	small := o.sizeBytes <= maxRewriteBytes
 	enforced := false
-	if rewrites && small && s.abilities.rewrittenBytes.Add(o.sizeBytes) > maxUntestedRewriteBytes {
-		enforced, err = s.checksCopyTargets(ctx)
+	if rewrites {
+		enforced, err = s.copiesWhole(ctx, o.sizeBytes)
 		if err != nil {
 			return Object{}, "", err
 		}
 		rewrites = !enforced
 	}
 
-	if !rewrites || !small {
+	switch {
+	case rewrites && o.sizeBytes <= s.maxRewriteBytes():
+	case o.known != nil:
+		source = *o.known
+	default:
 		source, err = s.head(ctx, opCopy, from)
 		if err != nil {
 			return Object{}, "", err
 		}
 	}
 
-	if rewrites && source.Size <= maxRewriteBytes {
-		source, version, err = s.rewrite(ctx, rewriter, from, to, o)
-		if err != nil || source.Size <= maxRewriteBytes {
+	if limit := s.maxRewriteBytes(); rewrites && source.Size <= limit {
+		source, version, err = s.rewrite(ctx, rewriter, from, to, limit, o)
+		if err != nil || source.Size <= limit {
 			return source, version, err
 		}
 	}
@@ -87,6 +94,7 @@ func (s *Store) copy(ctx context.Context, from, to string, o copyOptions) (sourc
 			return source, version, err
 		}
 		s.abilities.noPartCopies.Store(true)
+		return s.copy(ctx, from, to, o)
 	}
 
 	c := &commit{s: s, checkFirst: !enforced}
@@ -104,8 +112,26 @@ func (s *Store) copy(ctx context.Context, from, to string, o copyOptions) (sourc
 	return source, version, err
 }
 
+// copiesWhole reports whether a Rewriter's server is to copy an object of the given size in one
+// conditional request.
+func (s *Store) copiesWhole(ctx context.Context, sizeBytes int64) (bool, error) {
+	if sizeBytes > maxWholeCopyBytes || s.abilities.rewrittenBytes.Add(sizeBytes) <= maxUntestedRewriteBytes {
+		return false, nil
+	}
+	return s.checksCopyTargets(ctx)
+}
+
+// maxRewriteBytes returns the size up to which an object is written again. Without copies of parts,
+// that is the only way to keep the condition.
+func (s *Store) maxRewriteBytes() int64 {
+	if s.abilities.noPartCopies.Load() {
+		return DefaultPartBytes
+	}
+	return tinyBytes
+}
+
 func errSourceChanged(path string) error {
-	return dfs.Errorf(dfs.Conflict, opCopy, path, "another program changed the object during the rename: try again")
+	return dfs.Errorf(dfs.Conflict, opCopy, path, "another program changed the object while it was copied: try again")
 }
 
 // commitCopy runs c, which creates a copy of source at the key to. After a lost reply, any target
@@ -128,15 +154,17 @@ func (s *Store) commitCopy(ctx context.Context, c *commit, source Object, to str
 }
 
 // rewrite reads the object at from and writes it to the key to. If the object is larger than
-// maxRewriteBytes, it only returns its attributes.
-func (s *Store) rewrite(ctx context.Context, b Rewriter, from, to string, o copyOptions) (Object, string, error) {
+// limitBytes, it only returns its attributes.
+func (s *Store) rewrite(
+	ctx context.Context, b Rewriter, from, to string, limitBytes int64, o copyOptions,
+) (Object, string, error) {
 	source, content, err := b.Read(ctx, from)
 	if err != nil {
 		return Object{}, "", s.convertForRead(ctx, err, opCopy, from)
 	}
 	defer func() { _ = content.Close() }()
 
-	if source.Size > maxRewriteBytes {
+	if source.Size > limitBytes {
 		return source, "", nil
 	}
 	if err := s.rewriteMemory.Acquire(ctx, source.Size); err != nil {

@@ -3,11 +3,14 @@ package objectstore
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/ufs"
 )
+
+const opRemove = "remove"
 
 // deleteParallelism is the number of objects that one call deletes at a time without a batch.
 const deleteParallelism = 32
@@ -51,24 +54,46 @@ func (s *Store) deleteHidden(ctx context.Context, key string) error {
 }
 
 // RemoveFiles implements ufs.BatchRemover.
-func (s *Store) RemoveFiles(ctx context.Context, paths []string) error {
-	const op = "remove"
-	for batch := range slices.Chunk(paths, ufs.RemoveBatchFiles) {
-		objects := make([]Object, len(batch))
-		for i, path := range batch {
-			if err := ufs.CheckFilePath(op, path); err != nil {
-				return err
-			}
-			objects[i].Key = s.key(path)
+func (s *Store) RemoveFiles(ctx context.Context, files []ufs.Removal) error {
+	var left []*ufs.Removal
+	for i := range files {
+		if err := ufs.CheckFilePath(opRemove, strings.TrimSuffix(files[i].Path, "/")); err != nil {
+			return err
 		}
+		if !files[i].Done {
+			left = append(left, &files[i])
+		}
+	}
 
-		for _, err := range s.deleteObjects(ctx, op, objects, true) {
-			if err != nil {
-				return err
-			}
+	for batch := range slices.Chunk(left, ufs.RemoveBatchFiles) {
+		if err := s.removeBatch(ctx, batch); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// removeBatch removes up to ufs.RemoveBatchFiles files. Of their errors, it prefers one that is
+// transient, so that a retry finds out about all.
+func (s *Store) removeBatch(ctx context.Context, files []*ufs.Removal) (failure error) {
+	objects := make([]Object, len(files))
+	for i, f := range files {
+		objects[i].Key = s.key(f.Path)
+	}
+
+	began := s.h.Now()
+	var requests requestTrace
+	for i, err := range s.deleteObjects(requests.attach(ctx), opRemove, objects, true) {
+		f := files[i]
+		f.Done = err == nil
+		if err != nil && f.Tried.IsZero() && transient(err) && requests.mayHaveApplied(s.bucket(), err) {
+			f.Tried = began
+		}
+		if failure == nil || transient(err) {
+			failure = err
+		}
+	}
+	return failure
 }
 
 // deleteObjects deletes up to ufs.RemoveBatchFiles objects, and returns the error for each. If

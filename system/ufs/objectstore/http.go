@@ -16,6 +16,7 @@ import (
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host/sockets"
+	"github.com/forebay/forebay/system/rpc"
 	"github.com/forebay/forebay/system/ufs"
 )
 
@@ -59,10 +60,12 @@ func (o Options) Transport() (*http.Transport, error) {
 
 	dial := func(ctx context.Context, _, address string) (net.Conn, error) {
 		conn, err := sockets.DialTimeout(ctx, address, 5*time.Second)
-		if err == nil {
-			sockets.LimitUnsent(conn, maxUnsentBytes)
+		if err != nil {
+			return nil, err
 		}
-		return conn, err
+
+		sockets.LimitUnsent(conn, maxUnsentBytes)
+		return storeConn{conn}, nil
 	}
 	t := &http.Transport{
 		Proxy:                 http.ProxyFromEnvironment,
@@ -176,4 +179,15 @@ func IsTransient(b Bucket, err error) bool {
 	}
 	kind, _ := Classify(b, err)
 	return transient(&dfs.Error{Kind: kind})
+}
+
+// storeConn is a connection to a store.
+type storeConn struct{ net.Conn }
+
+// ReadFrom sends the body of a request without TLS. The default of 32 KiB at a time takes more system
+// calls and packets, and allocates a buffer for each request.
+func (c storeConn) ReadFrom(r io.Reader) (int64, error) {
+	buffer := rpc.NewPageBuffer(maxUnsentBytes / 2)
+	defer buffer.Free()
+	return io.CopyBuffer(struct{ io.Writer }{c.Conn}, r, buffer.Bytes())
 }

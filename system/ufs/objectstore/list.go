@@ -52,22 +52,31 @@ func (p *pager) objects(ctx context.Context) iter.Seq2[Object, error] {
 	}
 }
 
-// firstKeys returns, sorted, the first limit keys that the bucket lists for prefix.
-func (s *Store) firstKeys(ctx context.Context, prefix string, limit int) (keys []string, err error) {
+// firstObjects returns, sorted, the first limit objects that the bucket lists for prefix.
+func (s *Store) firstObjects(ctx context.Context, prefix string, limit int) (objects []Object, err error) {
 	p := s.newPager(Query{Prefix: prefix, Limit: limit})
 	p.sorts = false
 	for o, err := range p.objects(ctx) {
 		if err != nil {
 			return nil, err
 		}
-		keys = append(keys, o.Key)
-		if len(keys) == limit {
+		objects = append(objects, o)
+		if len(objects) == limit {
 			break
 		}
 	}
 
-	slices.Sort(keys)
-	return keys, nil
+	slices.SortFunc(objects, func(a, b Object) int { return strings.Compare(a.Key, b.Key) })
+	return objects, nil
+}
+
+// firstKeys returns the keys of firstObjects.
+func (s *Store) firstKeys(ctx context.Context, prefix string, limit int) (keys []string, err error) {
+	objects, err := s.firstObjects(ctx, prefix, limit)
+	for _, o := range objects {
+		keys = append(keys, o.Key)
+	}
+	return keys, err
 }
 
 // isListed reports whether listings have the given key.

@@ -3,6 +3,7 @@ package objectstore
 import (
 	"bytes"
 	"hash"
+	"hash/crc32"
 	"io"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -18,8 +19,9 @@ const hashedBytes = 64 << 10
 type PartData struct {
 	content *io.SectionReader
 	stream  *transfer.Stream // counts what is sent; may be nil
+	crc     hash.Hash32      // of the bytes that the writer was given; may be nil
 
-	// These are from the last call of Sum.
+	// These are from the last call of Sum or CRC32.
 	hash hash.Hash
 	sum  []byte
 }
@@ -50,7 +52,17 @@ func (d *PartData) Sum(h hash.Hash) ([]byte, error) {
 	return d.sum, nil
 }
 
-// changed reports whether the content differs from what it was at the last call of Sum.
+// CRC32 is Sum for the IEEE polynomial. Its first call may need no read.
+func (d *PartData) CRC32() ([]byte, error) {
+	if d.crc == nil {
+		return d.Sum(crc32.NewIEEE())
+	}
+
+	d.hash, d.sum, d.crc = d.crc, d.crc.Sum(nil), nil
+	return d.sum, nil
+}
+
+// changed reports whether the content differs from what it was for its last checksum.
 func (d *PartData) changed() bool {
 	if d.hash == nil {
 		return false

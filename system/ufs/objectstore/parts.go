@@ -2,6 +2,7 @@ package objectstore
 
 import (
 	"context"
+	"hash"
 	"io"
 	"slices"
 	"sync/atomic"
@@ -25,6 +26,7 @@ type pendingPart struct {
 	number int
 	send   func(context.Context, *transfer.Stream) (Part, error)
 	buffer *partBuffer // nil unless the data is in memory
+	crc    hash.Hash32 // see PartData; only for the first attempt
 	sent   func()      // frees the data once the server has it; nil for a copy
 	// claimed is set by the attempt when it begins, or by an abort that comes first.
 	claimed atomic.Bool
@@ -52,7 +54,7 @@ func (w *writer) putBorrowed(ctx context.Context, number int) error {
 	}
 
 	file, offset, length := w.file, w.size-w.borrowed, w.borrowed
-	p := &pendingPart{number: number, sent: func() { file.Sent(offset, length) }}
+	p := &pendingPart{number: number, crc: w.borrowedCRC, sent: func() { file.Sent(offset, length) }}
 	w.put(p, io.NewSectionReader(file, offset, length))
 	return nil
 }
@@ -67,7 +69,8 @@ func (w *writer) awaitTurn(ctx context.Context, limit int) error {
 
 func (w *writer) put(p *pendingPart, content *io.SectionReader) {
 	p.send = func(ctx context.Context, stream *transfer.Stream) (part Part, err error) {
-		data := &PartData{content: content, stream: stream}
+		data := &PartData{content: content, stream: stream, crc: p.crc}
+		p.crc = nil
 		for range maxChangedSends {
 			part, err = w.upload.PutPart(ctx, p.number, data)
 			if err == nil || ctx.Err() != nil || !data.changed() { // Otherwise its checksum was wrong.

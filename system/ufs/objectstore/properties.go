@@ -59,13 +59,24 @@ func (w *writer) findReplaced(ctx context.Context, name string) (old Object, see
 }
 
 // completeBody gives an object of a single part its properties, just before it is committed at name
-// on the condition c. It reports whether it has checked c, which it does if it needs the object
-// that is replaced.
+// on the condition c. It reports whether it has checked c.
 func (w *writer) completeBody(ctx context.Context, name string, c ufs.Condition) (checked bool, err error) {
 	if w.commit.uncertain { // The object may be this writer's own, so repeat the same request.
 		return false, nil
 	}
 
+	w.body.Properties, checked, err = w.propertiesAt(ctx, name, c)
+	if w.symlink == "" && len(w.body.Data) == ufs.SymlinkObjectBytes {
+		w.body.Properties = preventSymlink(w.body.Properties)
+	}
+	return checked, err
+}
+
+// propertiesAt returns the properties of an object that one request writes at name, on the condition
+// c. It reports whether it has checked c, which it does if it needs the object that is replaced.
+func (w *writer) propertiesAt(
+	ctx context.Context, name string, c ufs.Condition,
+) (p dfs.Properties, checked bool, err error) {
 	var old Object
 	if !c.Absent {
 		old, checked, err = w.findReplaced(ctx, name)
@@ -74,14 +85,11 @@ func (w *writer) completeBody(ctx context.Context, name string, c ufs.Condition)
 		err = checkCondition(c, name, old)
 	}
 	if err != nil {
-		return false, err
+		return p, false, err
 	}
 
-	w.body.Properties, err = w.s.propertiesFor(ctx, name, w.properties, old)
-	if w.symlink == "" {
-		preventSymlink(w.body)
-	}
-	return checked, err
+	p, err = w.s.propertiesFor(ctx, name, w.properties, old)
+	return p, checked, err
 }
 
 // checkEncryption refuses to complete an upload over an object that has appeared since its start,

@@ -145,7 +145,9 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 		}
 	}
 
+	how.known = s.knownSource(ctx, from, o)
 	source, version, err := s.copy(ctx, s.key(from), s.key(to), how)
+	how.known = nil
 	for i := 0; i < maxSourceChanges && dfs.IsKind(err, dfs.Conflict); i++ { // Nothing was copied.
 		source, version, err = s.copy(ctx, s.key(from), s.key(to), how)
 	}
@@ -167,13 +169,26 @@ func (s *Store) renameObject(ctx context.Context, sizeBytes int64, from, to stri
 	return s.deleteRenamed(ctx, from, to, o)
 }
 
+// knownSource returns what a Head of the source of a rename would, or nil if that must be asked. A
+// server that ignores the condition of a delete needs the exact time.
+func (s *Store) knownSource(ctx context.Context, from string, o ufs.RenameOptions) *Object {
+	_, plain := s.bucket().(Rewriter) // Other drivers copy with Object.DriverMetadata.
+	if !o.JustWritten || o.Resume || !plain || !s.enforced(ctx, checksPerMeasurement).Source {
+		return nil
+	}
+	return &Object{
+		Key: s.key(from), Size: o.Source.Size, ModTime: s.h.Now(), Version: o.Source.Fingerprint,
+		Properties: &dfs.Properties{Storage: s.cfg.Storage},
+	}
+}
+
 // deleteRenamed deletes the source of a file's committed rename, unless it has changed.
 func (s *Store) deleteRenamed(ctx context.Context, from, to string, o ufs.RenameOptions) error {
 	copied := o.Progress.Committed
 	if o.Resume || !s.enforced(ctx, checksPerMeasurement).Source {
 		// In S3 and Swift, a newer object with the same bytes differs only in its time.
 		now, exists, err := s.find(ctx, opRename, s.key(from))
-		if !exists || now.Version != copied.Fingerprint || now.ModTime.Unix() != copied.ModTime.Unix() {
+		if !exists || now.Version != copied.Fingerprint || now.ModTime.Unix() > copied.ModTime.Unix() {
 			return err
 		}
 	}

@@ -16,7 +16,7 @@
 //	Open              1, plus a Stat for a range past the end
 //	List              1 per 1,000 keys, plus 1 per new link and occasional lookups (see lister)
 //	Create to Commit  1 for up to one part, else 5 plus 1 per part; plus a HEAD for a condition
-//	Remove            3 for an object, 5 for a directory
+//	Remove            3 for an object, 2 for a directory
 //	RemoveFiles       1 per 1,000 objects
 //	FindVersions      1 per 1,000 versions of adjacent keys
 //	Rename            at most 6 for a small known object; about 13 plus 3 per key for a directory
@@ -367,33 +367,30 @@ func (s *Store) Remove(ctx context.Context, path string) error {
 			"the root cannot be removed: unmount the under store instead")
 	}
 
-	e, err := s.Stat(ctx, path)
+	marker := s.dirKey(path)
+	below, err := s.firstObjects(ctx, marker, 3)
 	if err != nil {
 		return dfs.Wrap(err, "remove", path)
-	}
-	if !e.Dir {
-		return s.removeObject(ctx, path, e)
 	}
 
-	marker := s.dirKey(path)
-	staleMark := s.dirKey(path) + renameMark
-	keys, err := s.firstKeys(ctx, marker, 3)
-	if err != nil {
-		return dfs.Wrap(err, "remove", path)
+	if len(below) == 0 {
+		o, err := s.head(ctx, "remove", s.key(path))
+		if err != nil {
+			return dfs.Wrap(err, "remove", path)
+		}
+		return s.removeObject(ctx, path, entryOf("", o))
 	}
-	if slices.ContainsFunc(keys, func(key string) bool { return key != marker && key != staleMark }) {
+
+	if slices.ContainsFunc(below, func(o Object) bool { return o.Key != marker && o.Key != marker+renameMark }) {
 		return dfs.Errorf(dfs.NotEmpty, "remove", path, "remove its entries first")
 	}
+	if below[0].Key == marker && below[0].Size > 0 {
+		return dfs.Errorf(dfs.NotEmpty, "remove", path,
+			"the object %q has content: remove it with the store's own tools first", marker)
+	}
 
-	for _, key := range slices.Backward(keys) {
-		if key == marker {
-			info, err := s.head(ctx, "remove", key)
-			if err == nil && info.Size > 0 {
-				return dfs.Errorf(dfs.NotEmpty, "remove", path,
-					"the object %q has content: remove it with the store's own tools first", key)
-			}
-		}
-		if err := s.delete(ctx, "remove", key); err != nil {
+	for _, o := range slices.Backward(below) {
+		if err := s.delete(ctx, "remove", o.Key); err != nil {
 			return err
 		}
 	}

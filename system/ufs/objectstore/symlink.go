@@ -73,13 +73,13 @@ func mayBeSymlink(o Object) bool {
 	return o.Size == ufs.SymlinkObjectBytes && !strings.HasSuffix(o.Key, "/")
 }
 
-// preventSymlink changes the content type of a file that would otherwise pass for a link. The
-// writer of a file chooses its properties, but must not be able to create a link that way.
-func preventSymlink(body *Body) {
-	contentType := strings.ToLower(body.Properties.Headers[dfs.HeaderContentType])
-	if len(body.Data) == ufs.SymlinkObjectBytes && strings.Contains(contentType, symlinkType) {
-		body.Properties = withContentType(body.Properties, "application/octet-stream")
+// preventSymlink returns p with another content type if a file of the right size would pass for a
+// link. The writer of a file chooses its properties, but must not be able to create a link that way.
+func preventSymlink(p dfs.Properties) dfs.Properties {
+	if strings.Contains(strings.ToLower(p.Headers[dfs.HeaderContentType]), symlinkType) {
+		return withContentType(p, "application/octet-stream")
 	}
+	return p
 }
 
 // findSymlinks sets Object.Symlink for the links among the objects of a listing, which it modifies.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/hex"
 	"errors"
+	"hash"
+	"hash/crc32"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -36,7 +38,12 @@ func (s *Store) Create(ctx context.Context, path string, o ufs.CreateOptions) (u
 		return nil, err
 	}
 	o.Properties.Storage = storage
-	return &writer{s: s, ctx: ctx, path: path, properties: o.Properties, buffer: &partBuffer{s: s}}, nil
+
+	w := &writer{s: s, ctx: ctx, path: path, properties: o.Properties, buffer: &partBuffer{s: s}}
+	if o.Completion != nil {
+		return w.completing(*o.Completion)
+	}
+	return w, nil
 }
 
 // writer uploads an object. It fills one part while earlier parts are uploaded in the background.
@@ -55,11 +62,15 @@ type writer struct {
 	buffer   *partBuffer
 	borrowed int64
 	file     ufs.Lender
+	// borrowedCRC sums the borrowed bytes while they are in the CPU's cache.
+	borrowedCRC hash.Hash32
 
 	// aligning is set if Splice has found too little data in the buffer. The part may then grow
 	// beyond its usual size, so that the data that the caller adds does not start another short
 	// part.
 	aligning bool
+
+	copied *wholeCopy // set if the object is a copy that takes one request
 
 	// These fields are set by Prepare.
 	commit      *commit
@@ -125,7 +136,7 @@ func (w *writer) write(p []byte, mayBorrow bool) (taken int, err error) {
 		}
 
 		if mayBorrow && len(w.buffer.data) == 0 {
-			w.borrowed += n
+			w.borrow(p[:n])
 		} else if err := w.keep(p[:n]); err != nil {
 			return taken, err
 		}
@@ -133,6 +144,15 @@ func (w *writer) write(p []byte, mayBorrow bool) (taken int, err error) {
 		p, taken = p[n:], taken+int(n)
 	}
 	return taken, nil
+}
+
+// borrow adds p, which is in the file, to the part.
+func (w *writer) borrow(p []byte) {
+	if w.borrowed == 0 {
+		w.borrowedCRC = crc32.NewIEEE()
+	}
+	_, _ = w.borrowedCRC.Write(p) // A hash never fails.
+	w.borrowed += int64(len(p))
 }
 
 // filled returns the length of the part that is being filled.
@@ -179,12 +199,7 @@ func (w *writer) startUpload(ctx context.Context) error {
 		return nil
 	}
 
-	old, _, err := w.findReplaced(ctx, w.path)
-	if err != nil {
-		return err
-	}
-
-	properties, err := w.s.propertiesFor(ctx, w.path, w.properties, old)
+	properties, err := w.propertiesOfUpload(ctx)
 	if err != nil {
 		return err
 	}
@@ -197,11 +212,28 @@ func (w *writer) startUpload(ctx context.Context) error {
 		return w.s.convertForBucket(err, "write", key)
 	}
 
-	w.upload, w.record = upload, record
+	w.record = record
+	w.use(ctx, upload)
+	return nil
+}
+
+// propertiesOfUpload returns the properties with which an upload begins, and notes what they depend on.
+func (w *writer) propertiesOfUpload(ctx context.Context) (dfs.Properties, error) {
+	old, _, err := w.findReplaced(ctx, w.path)
+	if err != nil {
+		return dfs.Properties{}, err
+	}
+
+	properties, err := w.s.propertiesFor(ctx, w.path, w.properties, old)
 	w.replaces, w.encryption = old.Version, properties.Storage
+	return properties, err
+}
+
+// use makes upload that of the writer.
+func (w *writer) use(ctx context.Context, upload Upload) {
+	w.upload = upload
 	w.copies = host.NewSemaphore(w.s.h, concurrentCopies)
 	w.partsCtx, w.cancel = w.s.h.WithCancel(context.WithoutCancel(ctx))
-	return nil
 }
 
 // flush starts to upload the part that is being filled, unless it is empty. It can be repeated after
@@ -255,7 +287,9 @@ func (w *writer) Prepare(ctx context.Context) (string, error) {
 	w.sealed = true
 	w.s.sweepIfDue(ctx)
 
-	if w.upload == nil {
+	if w.copied != nil {
+		w.commit = w.copied.commit(w.s)
+	} else if w.upload == nil {
 		if err := w.load(ctx, w.borrowed); err != nil {
 			return "", err
 		}
@@ -316,6 +350,10 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 			return ufs.Entry{}, err
 		}
 		w.commit.checkFirst = !checked && w.s.needsCheck(ctx, w.body, o.If, createsPerMeasurement)
+	} else if w.copied != nil {
+		if err := w.completeCopy(ctx, path, o.If); err != nil {
+			return ufs.Entry{}, err
+		}
 	} else if err := w.checkEncryption(ctx, o.If); err != nil {
 		return ufs.Entry{}, err
 	}
@@ -333,7 +371,7 @@ func (w *writer) Commit(ctx context.Context, o ufs.CommitOptions) (ufs.Entry, er
 	if w.upload != nil {
 		w.cancel()
 		w.s.dropRecord(ctx, w.record)
-	} else if w.s.cfg.MD5Versions && !usesKMS(w.body.Properties.Storage) {
+	} else if w.body != nil && w.s.cfg.MD5Versions && !usesKMS(w.body.Properties.Storage) {
 		w.s.hashedVersions.Store(version == hex.EncodeToString(w.body.MD5()))
 	}
 	w.release()

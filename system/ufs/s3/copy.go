@@ -27,9 +27,34 @@ func (b *bucket) Copy(ctx context.Context, source objectstore.Object, to string,
 	placement.Set(classHeader, storage.Class)
 	placement.Set(dfs.HeaderWebsiteRedirect, source.Properties.Headers[dfs.HeaderWebsiteRedirect])
 
+	return b.copy(ctx, source, to, placement, c)
+}
+
+var _ objectstore.PropertyCopier = (*bucket)(nil)
+
+func (b *bucket) CopyAs(
+	ctx context.Context, source objectstore.Object, to string, p dfs.Properties, c ufs.Condition,
+) (string, error) {
+	o, err := b.putOptions(p)
+	if err != nil {
+		return "", err
+	}
+
+	header := o.Header()
+	header.Set("X-Amz-Metadata-Directive", "REPLACE")
+	if source.TagCount > 0 || len(o.UserTags) > 0 { // A server without tags may refuse the header.
+		header.Set("X-Amz-Tagging-Directive", "REPLACE")
+	}
+	return b.copy(ctx, source, to, header, c)
+}
+
+// copy sends the request for a copy, with those of the given headers that have a value.
+func (b *bucket) copy(
+	ctx context.Context, source objectstore.Object, to string, given http.Header, c ufs.Condition,
+) (string, error) {
 	headers := map[string]string{sourceCondition: `"` + source.Version + `"`}
-	for name := range placement {
-		if value := placement.Get(name); value != "" {
+	for name := range given {
+		if value := given.Get(name); value != "" {
 			headers[name] = value
 		}
 	}

@@ -30,14 +30,14 @@ func (b *bucket) DeleteBatch(ctx context.Context, keys []string) (failures map[s
 		}
 	}
 
-	results, err := b.core.RemoveObjectsWithIter(ctx, b.name, objects, minio.RemoveObjectsOptions{})
+	results, err := b.once.RemoveObjectsWithIter(ctx, b.name, objects, minio.RemoveObjectsOptions{})
 	if err != nil {
 		return nil, false
 	}
 
 	failures = map[string]error{}
 	for result := range results {
-		failures[result.ObjectName] = result.Err
+		failures[result.ObjectName] = markNotApplied(result.Err)
 		if r := minio.ToErrorResponse(result.Err); r.Code == "NotImplemented" || r.Code == "MethodNotAllowed" {
 			return nil, false
 		}
@@ -45,7 +45,11 @@ func (b *bucket) DeleteBatch(ctx context.Context, keys []string) (failures map[s
 
 	// The library omits some failures, and XML can change a key. Send those keys again singly.
 	for _, key := range keys {
-		if _, reported := failures[key]; !reported {
+		switch _, reported := failures[key]; {
+		case reported:
+		case failures[""] != nil: // The reply has broken off.
+			failures[key] = failures[""]
+		default:
 			failures[key] = b.Delete(ctx, key, "")
 		}
 	}

@@ -112,7 +112,7 @@ func TestMinIOPolicies(t *testing.T) {
 
 		writeAll(t, s)
 		wantDenied(t, s.Remove(t.Context(), "old"))
-		wantDenied(t, ufs.RemoveFiles(t.Context(), s, []string{"old", "d/small"}))
+		wantDenied(t, ufs.RemoveFiles(t.Context(), s, ufs.RemovalsOf("old", "d/small")))
 
 		// One object remains of each kind: two tests and one upload's record.
 		if keys := keysOf(t, server, bucket, false); len(keys) != 3+3 {
@@ -129,7 +129,7 @@ func TestMinIOPolicies(t *testing.T) {
 		noReplace := ufs.RenameOptions{NoReplace: true}
 		must(t, s.Rename(t.Context(), "d/small", "d/renamed", noReplace))
 		must(t, s.Rename(t.Context(), "d", "e", noReplace))
-		must(t, ufs.RemoveFiles(t.Context(), s, []string{"old", "e/large"}))
+		must(t, ufs.RemoveFiles(t.Context(), s, ufs.RemovalsOf("old", "e/large")))
 		if keys := keysOf(t, server, bucket, false); !slices.Equal(keys, []string{"e/", "e/renamed"}) {
 			t.Errorf("the bucket has %q", keys)
 		}

@@ -66,7 +66,10 @@ func TestRequestCounts(t *testing.T) {
 		"remove": {func(ctx context.Context, s ufs.Store) error { return s.Remove(ctx, "o") }, 3, 0},
 		"remove a directory": {func(ctx context.Context, s ufs.Store) error {
 			return s.Remove(ctx, "empty")
-		}, 5, 0},
+		}, 2, 0},
+		"remove one known file": {func(ctx context.Context, s ufs.Store) error {
+			return ufs.RemoveFiles(ctx, s, ufs.RemovalsOf("o"))
+		}, 1, 0},
 		"rename": {func(ctx context.Context, s ufs.Store) error {
 			return s.Rename(ctx, "o", "p", ufs.RenameOptions{})
 		}, 7, 0},
@@ -74,7 +77,7 @@ func TestRequestCounts(t *testing.T) {
 			return s.Rename(ctx, "o", "p", ufs.RenameOptions{NoReplace: true, Source: ufs.Entry{Fingerprint: "x"}})
 		}, 6, 0},
 		"remove files": {func(ctx context.Context, s ufs.Store) error {
-			return ufs.RemoveFiles(ctx, s, []string{"o", "d/o"})
+			return ufs.RemoveFiles(ctx, s, ufs.RemovalsOf("o", "d/o"))
 		}, 1, 0},
 		"outside of the root": {func(ctx context.Context, s ufs.Store) error {
 			return s.Remove(ctx, "../o")

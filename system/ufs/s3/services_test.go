@@ -73,10 +73,10 @@ func testUnusualHeaders(t *testing.T) {
 	}
 }
 
-// TestRenameCopiesOnServer checks that objects pass through the driver only if the server would
-// ignore the condition of a copy.
+// TestRenameCopiesOnServer checks that objects do not pass through the driver, and that the rename is
+// conditional even if the server ignores the condition of a copy.
 func TestRenameCopiesOnServer(t *testing.T) {
-	for profile, wantDownloads := range map[s3fake.Profile]int{s3fake.Amazon: 0, s3fake.Ceph: 4} {
+	for _, profile := range []s3fake.Profile{s3fake.Amazon, s3fake.Ceph, s3fake.R2, s3fake.MinIO} {
 		testenv.Virtual(t, func(t *testing.T) {
 			server := s3fake.Start(t)
 			server.Profile = profile
@@ -87,7 +87,7 @@ func TestRenameCopiesOnServer(t *testing.T) {
 			s := openFake(t, server, "s3://bucket")
 			must(t, s.Rename(t.Context(), "d", "e", ufs.RenameOptions{}))
 			sent := strings.Join(server.Requests(), "\n")
-			if strings.Count(sent, "GET d/") != wantDownloads || len(server.Keys()) != 5 {
+			if strings.Contains(sent, "GET d/") || len(server.Keys()) != 5 {
 				t.Errorf("%+v: the keys are %q after\n%s", profile, server.Keys(), sent)
 			}
 

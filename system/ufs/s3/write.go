@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"io"
 	"net/http"
 	"slices"
 
@@ -86,6 +87,16 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 	return upload{b, key, id}, err
 }
 
+var _ objectstore.UploadResumer = (*bucket)(nil)
+
+func (b *bucket) ResumeUpload(key, id string) objectstore.ResumedUpload { return upload{b, key, id} }
+
+func (u upload) StreamPart(ctx context.Context, number int, r io.Reader, sizeBytes int64) (objectstore.Part, error) {
+	o := minio.PutObjectPartOptions{DisableContentSha256: true}
+	part, err := u.once.PutObjectPart(ctx, u.name, u.key, u.id, number, r, sizeBytes, o)
+	return objectstore.Part{Number: number, ETag: part.ETag}, err
+}
+
 func (u upload) PutPart(ctx context.Context, number int, data *objectstore.PartData) (objectstore.Part, error) {
 	send := func(o minio.PutObjectPartOptions) (objectstore.Part, error) {
 		o.DisableContentSha256 = true
@@ -95,7 +106,7 @@ func (u upload) PutPart(ctx context.Context, number int, data *objectstore.PartD
 	}
 
 	if !u.needsMD5.Load() {
-		sum, err := data.Sum(crc32.NewIEEE())
+		sum, err := data.CRC32()
 		if err != nil {
 			return objectstore.Part{}, err
 		}
@@ -134,6 +145,10 @@ func (u upload) CopyPart(
 	headers := map[string]string{}
 	if !u.provider.noPartConditions {
 		headers[sourceCondition] = `"` + source.Version + `"`
+	}
+
+	if length == source.Size && length < objectstore.MinPartBytes {
+		length = -1 // Amazon allows a range only in a larger object.
 	}
 
 	core := objectstore.Latest(u.bucket).core

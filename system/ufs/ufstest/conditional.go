@@ -376,6 +376,6 @@ func testRemoveFiles(_ TB, f *fixture) {
 		f.put(path, "x")
 	}
 
-	f.ok("remove files", ufs.RemoveFiles(f.ctx, f.s, paths))
+	f.ok("remove files", ufs.RemoveFiles(f.ctx, f.s, ufs.RemovalsOf(paths...)))
 	f.wantList("d", "", "kept")
 }

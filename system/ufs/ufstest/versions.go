@@ -29,7 +29,7 @@ func testVersions(t TB, f *fixture) {
 
 	f.put("overwritten", "OVERWRITTEN")
 	f.ok("remove", f.s.Remove(f.ctx, "removed"))
-	f.ok("remove files", ufs.RemoveFiles(f.ctx, f.s, []string{objects[2].Path, objects[3].Path}))
+	f.ok("remove files", ufs.RemoveFiles(f.ctx, f.s, ufs.RemovalsOf(objects[2].Path, objects[3].Path)))
 	f.ok("rename", f.s.Rename(f.ctx, "source", "target", ufs.RenameOptions{}))
 	f.ok("rename a directory", f.s.Rename(f.ctx, "dir", "moved", ufs.RenameOptions{}))
 

@@ -8,6 +8,7 @@ import (
 	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/master/inodestore"
 	"github.com/forebay/forebay/system/master/internal/leadership"
+	"github.com/forebay/forebay/system/master/internal/mounttable"
 	"github.com/forebay/forebay/system/master/internal/namespace"
 	"github.com/forebay/forebay/system/master/internal/understore"
 	"github.com/forebay/forebay/system/proto"
@@ -163,7 +164,7 @@ func removeInStore(
 	remove := func() error { return removeFile(ctx, at, p, n, attempted) }
 	if n.IsDir() {
 		remove = func() error { return understore.RemoveDirectory(ctx, at, p) }
-		entry, err := at.Store.Stat(ctx, at.Rel)
+		entry, err := ufs.StatAs(ctx, at.Store, at.Rel, true)
 		if understore.IsAbsent(err) || (err == nil && !entry.Dir) {
 			// The directory is gone from the store. If a file or link has taken its path, that
 			// belongs to another program.
@@ -207,16 +208,27 @@ func removeInStore(
 func removeFile(
 	ctx context.Context, at understore.Location, p dfs.Path, n *inodestore.Inode, attempted time.Time,
 ) error {
-	if known := namespace.StoredFingerprint(n, p); !attempted.IsZero() && known != "" {
-		e, err := ufs.StatAs(ctx, at.Store, at.Rel, false)
-		if err != nil {
-			return err
-		}
-		if e.Fingerprint != known || (!at.Mount.POSIX && e.MayPostdate(attempted)) {
-			return ufs.ErrUnconfirmed("remove", string(p))
-		}
+	f := removalOf(at.Mount, p, n, attempted)
+	if ufs.Supports[ufs.BatchRemover](at.Store) {
+		return ufs.RemoveFiles(ctx, at.Store, []ufs.Removal{f})
 	}
-	return at.Store.Remove(ctx, at.Rel)
+
+	if err := f.Confirm(ctx, at.Store); err != nil {
+		return err
+	}
+	return at.Store.Remove(ctx, at.Rel) // Unlike RemoveFiles, it reports a missing file.
+}
+
+// removalOf describes the removal of the file n, which is at p. For attempted, see removeFile.
+func removalOf(mount *mounttable.Mount, p dfs.Path, n *inodestore.Inode, attempted time.Time) ufs.Removal {
+	f := ufs.Removal{
+		Path: mount.Path.Relative(p), Fingerprint: namespace.StoredFingerprint(n, p),
+		AtMostOnce: mount.Interval() == 0 || !attempted.IsZero(),
+	}
+	if f.Fingerprint != "" {
+		f.Tried = attempted
+	}
+	return f
 }
 
 // checkRemoveBelow checks that r may remove every entry below p that the namespace has.

@@ -2,6 +2,7 @@ package understore
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/forebay/forebay/system/dfs"
@@ -44,7 +45,14 @@ type treeEntry struct {
 // removal deletes nothing. dir is the directory's path in the store, and stored is its entry in the
 // store. n is its inode.
 func (t *TreeRemoval) Check(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
-	return t.check(ctx, treeEntry{dir, n, namespace.AsStored(n, stored)})
+	return t.checkTop(ctx, treeEntry{dir, n, namespace.AsStored(n, stored)})
+}
+
+func (t *TreeRemoval) checkTop(ctx context.Context, top treeEntry) error {
+	if err := t.eachKey(ctx, top, func(ufs.Removal) error { return nil }); !errors.Is(err, errIrregular) {
+		return err
+	}
+	return t.check(ctx, top)
 }
 
 func (t *TreeRemoval) check(ctx context.Context, dir treeEntry) error {
@@ -59,8 +67,15 @@ func (t *TreeRemoval) check(ctx context.Context, dir treeEntry) error {
 // Remove deletes the tree depth first, and checks each entry again. It takes the arguments of
 // Check, and can be repeated after a failure.
 func (t *TreeRemoval) Remove(ctx context.Context, dir string, n *inodestore.Inode, stored ufs.Entry) error {
-	t.storedTop = dir
-	return t.remove(ctx, treeEntry{dir, n, namespace.AsStored(n, stored)})
+	return t.removeTop(ctx, treeEntry{dir, n, namespace.AsStored(n, stored)})
+}
+
+func (t *TreeRemoval) removeTop(ctx context.Context, top treeEntry) error {
+	t.storedTop = top.path
+	if err := t.removeKeys(ctx, top); err != nil && !errors.Is(err, errIrregular) {
+		return err
+	}
+	return t.remove(ctx, top)
 }
 
 func (t *TreeRemoval) remove(ctx context.Context, dir treeEntry) error {
@@ -92,78 +107,95 @@ func (t *TreeRemoval) removeEmptied(ctx context.Context, dir string) error {
 
 // removeChildren deletes the entries of dir, and its files in batches.
 func (t *TreeRemoval) removeChildren(ctx context.Context, dir treeEntry) error {
-	var files []string
-	flush := func() error {
-		err := ufs.RemoveFiles(ctx, t.Store, files)
-		files = files[:0]
-		return err
-	}
-
+	files := &removalBatch{store: t.Store}
 	err := t.each(ctx, dir, func(child treeEntry) error {
 		if child.permissions.IsDir() {
 			return t.remove(ctx, child)
 		}
-
-		files = append(files, child.path)
-		if len(files) < ufs.RemoveBatchFiles && ufs.Supports[ufs.BatchRemover](t.Store) {
-			return nil
-		}
-		return flush()
+		return files.add(ctx, ufs.Removal{Path: child.path})
 	})
 	if err != nil {
 		return err
 	}
-	return flush()
+	return files.flush(ctx)
+}
+
+// removalBatch removes files as many at a time as their store allows.
+type removalBatch struct {
+	store ufs.Store
+	files []ufs.Removal
+}
+
+func (b *removalBatch) add(ctx context.Context, f ufs.Removal) error {
+	b.files = append(b.files, f)
+	if len(b.files) < ufs.RemoveBatchFiles && ufs.Supports[ufs.BatchRemover](b.store) {
+		return nil
+	}
+	return b.flush(ctx)
+}
+
+func (b *removalBatch) flush(ctx context.Context) error {
+	err := ufs.RemoveFiles(ctx, b.store, b.files)
+	b.files = b.files[:0]
+	return err
 }
 
 // each calls visit for every under-store entry in dir, and ignores entries that disappear
-// meanwhile. It returns PermissionDenied for an entry that the user may not remove, and NotEmpty
-// for one whose name is not valid in a path. Unless the removal is forced, it also returns NotEmpty
-// if an entry was added to the store after the namespace listed the directory.
+// meanwhile. It returns the errors of admit.
 func (t *TreeRemoval) each(ctx context.Context, dir treeEntry, visit func(treeEntry) error) error {
-	const op = "remove"
 	for entry, err := range t.Store.List(ctx, dir.path, "") {
 		if IsAbsent(err) {
 			return nil
 		} else if err != nil {
-			return dfs.Wrap(err, op, string(t.Top))
+			return dfs.Wrap(err, "remove", string(t.Top))
 		}
 
-		path := ufs.Join(dir.path, entry.Name)
-		if ufs.IsRepositoryName(entry.Name) {
-			return errHasRepository(t.Top, path)
-		}
-
-		known, err := t.counterpart(dir.known, entry)
+		child, err := t.admit(dir, entry)
 		if err != nil {
 			return err
 		}
-
-		child := treeEntry{path, known, namespace.Discovered(t.Mount, dir.permissions, entry)}
-		if known != nil {
-			child.permissions = namespace.AsStored(known, entry)
-		}
-		if err := namespace.CheckRemoval(t.Request, dir.permissions, child.permissions, t.Top); err != nil {
-			return err
-		}
-
-		if entry.Unmappable != "" {
-			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
-				"the under store has %q, which Forebay cannot address (%s): remove it there first",
-				path, entry.Unmappable)
-		}
-
-		if known == nil && dir.known != nil && dir.known.Loaded && !t.Force {
-			return dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
-				"the under store has %q, which was added after its directory was "+
-					"listed: review it with 'forebay fs ls -R --sync 0s' and try again, or use --force", path)
-		}
-
 		if err := visit(child); err != nil && !IsAbsent(err) {
 			return err
 		}
 	}
 	return nil
+}
+
+// admit checks the removal of an entry of dir. It returns PermissionDenied for an entry that the
+// user may not remove, and NotEmpty for one whose name is not valid in a path. Unless the removal is
+// forced, it also returns NotEmpty if the entry was added after the namespace listed the directory.
+func (t *TreeRemoval) admit(dir treeEntry, entry ufs.Entry) (child treeEntry, err error) {
+	const op = "remove"
+	path := ufs.Join(dir.path, entry.Name)
+	if ufs.IsRepositoryName(entry.Name) {
+		return child, errHasRepository(t.Top, path)
+	}
+
+	known, err := t.counterpart(dir.known, entry)
+	if err != nil {
+		return child, err
+	}
+
+	child = treeEntry{path, known, namespace.Discovered(t.Mount, dir.permissions, entry)}
+	if known != nil {
+		child.permissions = namespace.AsStored(known, entry)
+	}
+	if err := namespace.CheckRemoval(t.Request, dir.permissions, child.permissions, t.Top); err != nil {
+		return child, err
+	}
+
+	if entry.Unmappable != "" {
+		return child, dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
+			"the under store has %q, which Forebay cannot address (%s): remove it there first",
+			path, entry.Unmappable)
+	}
+
+	if known == nil && dir.known != nil && dir.known.Loaded && !t.Force {
+		return child, dfs.Errorf(dfs.NotEmpty, op, string(t.Top),
+			"the under store has %q, which was added after its directory was "+
+				"listed: review it with 'forebay fs ls -R --sync 0s' and try again, or use --force", path)
+	}
+	return child, nil
 }
 
 // errHasRepository returns the error for the removal of top, which contains a snapshot repository

@@ -87,10 +87,12 @@ func (s *Server) putPart(r request, u *upload) *refusal {
 		return refused
 	}
 
-	var first, last int
-	_, err := fmt.Sscanf(r.Header.Get(copySource+"-Range"), "bytes=%d-%d", &first, &last)
-	if err != nil || first > last || last >= len(from.data) {
-		return badRequest("InvalidArgument")
+	first, last := 0, len(from.data)-1
+	if bounds := r.Header.Get(copySource + "-Range"); bounds != "" {
+		_, err := fmt.Sscanf(bounds, "bytes=%d-%d", &first, &last)
+		if err != nil || first > last || last >= len(from.data) {
+			return badRequest("InvalidArgument")
+		}
 	}
 
 	data := from.data[first : last+1]
