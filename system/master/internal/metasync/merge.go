@@ -297,6 +297,10 @@ func (j *join) compare(n *inodestore.Inode, e *ufs.Entry) error {
 		d.Name, d.Gone = n.Name, true
 	}
 
+	if j.lock == nil && j.s.e.IsRenaming(j.sync.Dir.Join(d.Name)) { // Its sync would wait until the end.
+		return nil
+	}
+
 	if n != nil && n.IsDir() != d.Dir {
 		// A whole tree is at stake, and a flat listing may have both an object and a directory with
 		// this name. Unless the listing is locked, ask the store again.

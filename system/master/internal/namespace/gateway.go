@@ -14,9 +14,22 @@ import (
 // Limits on the records of gateways.
 const (
 	maxRecordsPerKind = 100_000
+	maxPartRecords    = 10_000_000 // 1,000 uploads with all the parts that S3 allows
 	maxRecordBytes    = 32 << 10
 	recordPageBytes   = 256 << 10
 )
+
+// IsOfUploads reports whether records of a kind describe multipart uploads, and so grant no access.
+func IsOfUploads(kind proto.RecordKind) bool {
+	return kind == proto.RecordKind_RECORD_KIND_UPLOAD || kind == proto.RecordKind_RECORD_KIND_PART
+}
+
+func maxRecords(kind proto.RecordKind) int {
+	if kind == proto.RecordKind_RECORD_KIND_PART {
+		return maxPartRecords
+	}
+	return maxRecordsPerKind
+}
 
 // checkRecordAccess checks that r may use the records of the given kind.
 func checkRecordAccess(r *Request, kind proto.RecordKind, op string) error {
@@ -41,7 +54,7 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 		return nil, err
 	}
 
-	if op.Kind != proto.RecordKind_RECORD_KIND_UPLOAD { // A gateway must not be able to make itself an admin.
+	if !IsOfUploads(op.Kind) { // A gateway must not be able to make itself an admin.
 		if err := r.Principal().Require(security.Admin, what); err != nil {
 			return nil, err
 		}
@@ -76,7 +89,7 @@ func (e *Evaluator) PutRecord(ctx context.Context, r Request, op *proto.PutRecor
 		case op.Remove:
 			t.deleteRecord(inodestore.TableGateway, key)
 			count--
-		case old == nil && count >= maxRecordsPerKind:
+		case old == nil && count >= maxRecords(op.Kind):
 			return dfs.Errorf(dfs.NoSpace, what, "", "there are %d of this kind already: remove some", count)
 		default:
 			t.putRecord(inodestore.TableGateway, key, value)

@@ -52,6 +52,12 @@ func digestOf(op *proto.Operation) operationDigest {
 		return operationDigest{}
 	}
 
+	if batch := op.GetRemoveFiles(); batch != nil {
+		encoded, _ := batch.MarshalVT() // It cannot fail.
+		sum := sha256.Sum256(encoded)
+		return operationDigest(sum[:])
+	}
+
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %q %d %d",
 		op.GetCreateFile().GetPath(), op.GetMakeDirectory().GetPath(), op.GetRemove().GetPath(),
 		op.GetCompleteFile().GetInode(), op.GetCompleteFile().GetVersion()))
@@ -263,6 +269,15 @@ func (e *Evaluator) Acknowledge(ctx context.Context, r Request, p dfs.Path) (Out
 			out.Inode = f.inode
 		}
 		return nil // A missing path is not an error, because the mutation may have been a removal.
+	})
+	return out, err
+}
+
+// AcknowledgeCount is like Acknowledge, for a mutation whose result is a number of files.
+func (e *Evaluator) AcknowledgeCount(ctx context.Context, r Request, count int64) (out Outcome, err error) {
+	out.Proposal, err = e.do(ctx, r, nil, func(t *txn) error {
+		t.result.count = count
+		return nil
 	})
 	return out, err
 }

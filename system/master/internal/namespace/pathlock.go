@@ -23,6 +23,7 @@ type PathLock struct {
 	last     *batch      // the last batch with a proposal under this lock, or nil
 	readOnly bool        // the holder does not change the under store
 	slow     bool        // the holder commits a file
+	renames  bool        // see MarkRenaming; guarded by Evaluator.mu
 	listing  bool        // the holder can do without the lock
 	breaks   bool        // it takes the place of the locks within its path
 	broken   bool        // such a lock has taken its place; guarded by Evaluator.mu
@@ -151,6 +152,23 @@ func (c *PathLock) Wanted() bool {
 	defer c.e.mu.Unlock()
 	return slices.ContainsFunc(c.e.pathLocks.queue, func(w *lockWaiter) bool {
 		return slices.ContainsFunc(w.paths, func(p dfs.Path) bool { return slices.Contains(c.paths, p) })
+	})
+}
+
+// MarkRenaming records that the holder renames one of the paths to the other in an object store. The
+// store then has parts of both, and the namespace is right about them until the lock is released.
+func (c *PathLock) MarkRenaming() {
+	c.e.mu.Lock()
+	defer c.e.mu.Unlock()
+	c.renames = true
+}
+
+// IsRenaming reports whether p is at or above a path of a lock that has had MarkRenaming.
+func (e *Evaluator) IsRenaming(p dfs.Path) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return slices.ContainsFunc(e.pathLocks.held, func(c *PathLock) bool {
+		return c.renames && slices.ContainsFunc(c.paths, p.Contains)
 	})
 }
 
@@ -331,6 +349,13 @@ func (t *pathLockTable) isStuck(w *lockWaiter, now time.Time) bool {
 
 // overlap reports whether one of the paths a is at, above or below one of the paths b.
 func overlap(a, b []dfs.Path) bool {
+	if len(a) > len(b) {
+		a, b = b, a
+	}
+	if len(a) >= manyPaths && slices.IsSorted(b) { // Two batches must not compare all their pairs.
+		return slices.ContainsFunc(a, func(p dfs.Path) bool { return overlapsSorted(p, b) })
+	}
+
 	for _, p := range a {
 		for _, q := range b {
 			if p.Contains(q) || q.Contains(p) {
@@ -339,4 +364,21 @@ func overlap(a, b []dfs.Path) bool {
 		}
 	}
 	return false
+}
+
+// manyPaths is the length from which overlap searches a list.
+const manyPaths = 8
+
+// overlapsSorted reports whether p is at, above or below one of the sorted paths.
+func overlapsSorted(p dfs.Path, sorted []dfs.Path) bool {
+	if i, _ := slices.BinarySearch(sorted, p+"/"); p.IsRoot() || (i < len(sorted) && p.Contains(sorted[i])) {
+		return true
+	}
+
+	for ; !p.IsRoot(); p = p.Parent() {
+		if _, found := slices.BinarySearch(sorted, p); found {
+			return true
+		}
+	}
+	return sorted[0].IsRoot()
 }

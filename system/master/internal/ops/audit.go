@@ -40,7 +40,7 @@ func Audit(
 		kind := s.audit
 		if result.GetError().GetKind() == proto.ErrorKind(dfs.PermissionDenied) {
 			kind = security.Denial
-		} else if ops[i].GetPutRecord().GetKind() == proto.RecordKind_RECORD_KIND_UPLOAD {
+		} else if namespace.IsOfUploads(ops[i].GetPutRecord().GetKind()) {
 			kind = security.Mutation
 		}
 
@@ -80,6 +80,12 @@ func describe(op *proto.Operation) string {
 		if m.Recursive {
 			return "recursive"
 		}
+	case *proto.RemoveFiles:
+		paths := make([]string, len(m.Files))
+		for i, f := range m.Files {
+			paths[i] = f.Path
+		}
+		return fmt.Sprintf("%q", paths)
 	case *proto.SetXattr:
 		if m.Name == dfs.ACLXattr || m.Name == dfs.DefaultACLXattr {
 			return m.Name + "=" + string(m.Value)

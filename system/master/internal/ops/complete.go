@@ -205,6 +205,12 @@ func completeLocked(
 		}
 	}
 
+	if !at.Mount.POSIX && plan.File.Persist != dfs.Persisted && r.Overwritten == nil && !k.Resumed() {
+		if expected, _ := plan.Condition(at.Path()); expected.Absent {
+			c.written.add(plan.File.ID, entry, c.Host.Now())
+		}
+	}
+
 	r.Stored = &entry
 	c.Stores.Syncer.MarkSynced(metasync.Target{Path: p}, began)
 	out, err := c.Evaluator.Complete(ctx, r, op, c.Blocks.OnComplete(op))

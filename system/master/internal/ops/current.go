@@ -24,6 +24,10 @@ func (v *view) currentQuery(q metasync.Query, n *inodestore.Inode, kind bulk.Kin
 
 	stores, now := v.leader.Stores, v.host.Now()
 	switch {
+	case !f.children && n != nil && n.IsDir() && stores.Bulk.IsNextToFill(q.Path):
+		return q // The writer only passes through it, as through a directory that a client has cached.
+	case n != nil && v.leader.written.has(n, now) && stores.Bulk.IsAmongNewNames(q.Path):
+		return q // The writer is finishing the file.
 	case f.children && f.walk > 0:
 		q.Since = now.Add(-f.walk)
 	case f.children:

@@ -88,6 +88,7 @@ type Executor struct {
 	awaiting *overload.Bulkhead[dfs.MountID] // enforces maxAwaitingFiles
 	pages    pageCache
 	renames  renameErrors
+	written  newObjects
 
 	mu      sync.Mutex
 	running map[runKey]*run

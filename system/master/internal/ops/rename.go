@@ -108,9 +108,11 @@ func renameThrough(
 	return res, err
 }
 
-// discoverTarget loads the target of a rename. For a new file, that is as cheap as for a create.
+// discoverTarget loads the target of a rename. For a file that is new, as after a write to a
+// temporary name, that is as cheap as for a create.
 func discoverTarget(ctx context.Context, c *call, r *namespace.Request, from, to dfs.Path, op *proto.Rename) error {
-	if source, _, _, _ := c.State.Peek(from); source == nil || !source.Unpublished || op.NoReplace {
+	source, _, _, _ := c.State.Peek(from)
+	if source == nil || op.NoReplace || !(source.Unpublished || c.written.has(source, c.Host.Now())) {
 		_, err := c.Stores.Discover(ctx, to)
 		return err
 	}
@@ -221,7 +223,8 @@ func renameLocked(
 	if err := c.Evaluator.BeginRename(c.Ctx, r.Lock, record); err != nil {
 		return nil, err
 	}
-	return (&storeRename{c: c, r: r, record: record, unchanged: unchanged}).run()
+	justWritten := c.written.has(source, c.Host.Now())
+	return (&storeRename{c: c, r: r, record: record, unchanged: unchanged, justWritten: justWritten}).run()
 }
 
 // fingerprintInStore returns the fingerprint of the object at the location of the file n, or "" if

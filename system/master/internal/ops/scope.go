@@ -31,7 +31,7 @@ func (s *spec) withinScope(scope dfs.Scope, op *proto.Operation) bool {
 		return is(scope.Contains, path) && (m.Inventory == "" || is(scope.Contains, m.Inventory))
 	case *proto.LocateBlocks, *proto.LockFile: // The first lock on a file needs its path.
 		return path == "" || is(scope.Contains, path)
-	case *proto.CreateFile, *proto.MakeDirectory, *proto.Rename, *proto.Remove,
+	case *proto.CreateFile, *proto.MakeDirectory, *proto.Rename, *proto.Remove, *proto.RemoveFiles,
 		*proto.SetAttribute, *proto.SetXattr, *proto.SetTags, *proto.Free, *proto.Persist, *proto.SetSnapshotAccess:
 		return is(scope.Writable, path) && is(scope.Writable, s.entry(op))
 

@@ -187,7 +187,7 @@ func syncBeforeSetAttribute(ctx context.Context, c *call, p dfs.Path, op *proto.
 	if err != nil || n == nil || mount == nil || n.Persist != dfs.Persisted {
 		return nil // The evaluation reports any error.
 	}
-	if (op.ModTime != nil && !n.IsDir()) ||
+	if (op.ModTime != nil && !n.IsDir() && !c.written.has(n, c.Host.Now())) ||
 		(mount.POSIX && !mount.ReadOnly && (op.Mode != nil || op.Owner != nil || op.Group != nil)) {
 		return c.Stores.Syncer.SyncNow(ctx, p, false)
 	}

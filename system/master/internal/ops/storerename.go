@@ -59,6 +59,8 @@ type storeRename struct {
 	// unchanged is set if the source is a file that had its known change stamp just before.
 	unchanged bool
 	renamed   *ufs.Entry // that file after the rename, which has changed its stamp; may be nil
+	// justWritten is ufs.RenameOptions.JustWritten.
+	justWritten bool
 
 	mu     sync.Mutex
 	copies []namespace.FingerprintChange // of the files that the namespace has
@@ -104,7 +106,10 @@ func (s *storeRename) changeStore() (resumed bool, err error) {
 	defer c.renames.setError(s.record.From, nil)
 
 	mount, _ := c.State.Mounts().Resolve(s.record.From)
-	c.setAdvancing(s.r, mount != nil && !mount.POSIX)
+	if mount != nil && !mount.POSIX {
+		c.setAdvancing(s.r, true)
+		s.r.Lock.MarkRenaming()
+	}
 
 	for pause := renameBackoffMin; ; pause = min(2*pause, renameBackoffMax) {
 		if err := s.r.Lock.Err(); err != nil {
@@ -145,7 +150,7 @@ func (s *storeRename) attempt(ctx context.Context) error {
 	noReplace := s.record.NoReplace || s.record.SparesStore
 	o := ufs.RenameOptions{
 		ID: s.record.ID, NoReplace: noReplace, Resume: s.progress.Started,
-		Replaces: s.record.Replaces, IfReplaces: s.record.IfReplaces,
+		Replaces: s.record.Replaces, IfReplaces: s.record.IfReplaces, JustWritten: s.justWritten,
 		Checked:    !noReplace && !s.c.exists(s.record.To),   // See renameThrough.
 		AtMostOnce: at.Mount.Interval() == 0 && !s.inherited, // See completeLocked.
 		Copied:     s.noteCopy, Progress: &s.progress,

@@ -60,6 +60,8 @@ func operations() []spec {
 			needsEntry: true, exclusive: renamesNew, detached: always, claims: claimOfRename, symlinks: followNone},
 		{handler: pathMutation((*op).GetRemove, remove), roles: clients, audit: mutates,
 			needsEntry: true, detached: always, symlinks: followNone},
+		{handler: pathMutation((*op).GetRemoveFiles, removeFiles), roles: clients, audit: mutates,
+			blocks: true, detached: always},
 		{handler: pathMutation((*op).GetSetAttribute, setAttribute), roles: clients, audit: mutates, needsSpace: true,
 			needsEntry: true, symlinks: symlinksOfSetAttribute},
 		{handler: pathMutation((*op).GetSetXattr, setXattr), roles: clients, audit: mutates, needsSpace: true,
