@@ -225,3 +225,42 @@ func TestLongRenameOutlastsTimeout(t *testing.T) {
 		}
 	}
 }
+
+// TestRenameBlocksNoListingOfItsParent lists a directory while the store has both names of a child.
+func TestRenameBlocksNoListingOfItsParent(t *testing.T) {
+	var model store.Model
+	for i := range model.Latency {
+		model.Latency[i] = store.Latency{Median: time.Second, P99: 2 * time.Second}
+	}
+	b := newTestCluster(t, 1, Config{Masters: 1, Workers: 1, Store: model})
+
+	under, uri, err := b.c.AddStore("m")
+	if err != nil {
+		t.Fatal(err)
+	}
+	under.MakeBucket()
+	b.step("prepare", func(ctx context.Context) error {
+		return errors.Join(
+			under.Declare(store.Dataset{Dir: "d%02d", File: "f%04d", Files: 2000, PerDir: 2000, Size: 10}),
+			admin.For(b.client).Mount(ctx, admin.Mount{Path: "/m", URI: uri}))
+	})
+
+	returned := false
+	b.n.Go("rename", func() { returned = b.client.Rename(context.Background(), "/m/d00", "/m/e") == nil })
+	b.advance(30 * time.Second)
+
+	var names string
+	b.step("list", func(ctx context.Context) error {
+		err := under.Put("new", 1, 1)
+		for s, listErr := range b.client.List(ctx, "/m") {
+			if listErr != nil {
+				return listErr
+			}
+			names += s.Name + " "
+		}
+		return err
+	})
+	if _, err := under.Peek("e"); err != nil || returned || names != "d00 new " {
+		t.Errorf("listed %q; the target: %v; the rename has returned: %t", names, err, returned)
+	}
+}

@@ -30,6 +30,11 @@ func (c *Client) StatCurrent(ctx context.Context, path dfs.Path) (*dfs.FileStatu
 	return c.view.StatFor(ctx, path, session.Current)
 }
 
+// StatWithinInterval is Stat as in bulk work.
+func (c *Client) StatWithinInterval(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
+	return c.view.StatFor(ctx, path, session.WithinInterval)
+}
+
 // StatAtLeader is like StatCurrent, but does not take a directory's status from the metadata cache.
 func (c *Client) StatAtLeader(ctx context.Context, path dfs.Path) (*dfs.FileStatus, error) {
 	return c.view.StatFor(ctx, path, session.AtLeader)

@@ -153,4 +153,5 @@ type Options struct {
 	ImplicitParents, Readable, Provisional            bool
 	IfVersion                                         dfs.FileVersion
 	Sources                                           []Source
+	Completion                                        *pb.UploadCompletion // nil unless that is the content
 }

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
@@ -51,20 +52,30 @@ func (c *Client) StoreEntry(ctx context.Context, s *dfs.FileStatus) (*pb.UnderSt
 	return response.Entries[0], nil
 }
 
-// listUnderStore sends q to one worker after another until one responds. The order of the workers
-// depends on the inode of s, so that different directories are listed by different workers.
+// listUnderStore sends q to a worker. That depends on the inode of s, so that different directories
+// are listed by different workers.
 func (c *Client) listUnderStore(
 	ctx context.Context, s *dfs.FileStatus, q *pb.ListUnderStoreRequest,
 ) (response *pb.ListUnderStoreResponse, err error) {
-	const op = "list under store"
+	err = c.anyWorker(ctx, s.File(), cacheBase, func(ctx context.Context, stub pb.DataClient) (err error) {
+		response, err = stub.ListUnderStore(ctx, q)
+		return err
+	})
+	return response, dfs.Wrap(err, "list under store", string(s.Path))
+}
+
+// anyWorker calls send for one worker after another, in the order for key, until one responds within
+// the timeout.
+func (c *Client) anyWorker(
+	ctx context.Context, key dfs.FileVersion, timeout time.Duration, send func(context.Context, pb.DataClient) error,
+) error {
 	live, err := c.core.workers.get(ctx)
 	if err != nil {
-		return nil, err
+		return err
 	}
 
-	ranked := c.core.workers.preferred(
-		live.Rank(dfs.BlockID{File: s.File()}, maxCandidates+c.core.workers.suspectedCount()))
-	err = dfs.Errorf(dfs.Unavailable, op, string(s.Path), "the cluster has no live worker: start one")
+	ranked := c.core.workers.preferred(live.Rank(dfs.BlockID{File: key}, maxCandidates+c.core.workers.suspectedCount()))
+	err = dfs.Errorf(dfs.Unavailable, "", "", "the cluster has no live worker: start one")
 	for _, w := range ranked {
 		var stub pb.DataClient
 		stub, err = c.DataClient(w.Address)
@@ -72,17 +83,15 @@ func (c *Client) listUnderStore(
 			continue
 		}
 
-		bounded, cancel := c.core.Host.WithTimeout(ctx, cacheBase)
-		response, err = stub.ListUnderStore(bounded, q)
+		bounded, cancel := c.core.Host.WithTimeout(ctx, timeout)
+		err = rpc.FromStatus(send(bounded, stub))
 		cancel()
-		if err = rpc.FromStatus(err); err == nil || ctx.Err() != nil {
-			return response, err
-		}
-		if !dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.DeadlineExceeded) {
+		if ctx.Err() != nil || (!dfs.IsKind(err, dfs.Unavailable) && !dfs.IsKind(err, dfs.DeadlineExceeded)) {
 			break
 		}
+		c.core.workers.suspect(w.Address)
 	}
-	return nil, dfs.Wrap(err, op, string(s.Path))
+	return err
 }
 
 // Holders implements jobclient.Client.Holders.

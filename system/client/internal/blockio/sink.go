@@ -178,6 +178,9 @@ func (s *throughSink) start() error {
 
 	s.main = s.w.newUpload(p, true)
 	s.main.cache = s.cachedByMain
+	if c := s.w.o.Completion; c != nil {
+		s.main.header.Completion, s.main.copied = c, s.w.length
+	}
 	if s.w.staged != nil {
 		s.main.header.StagingFile = s.w.staged.path
 	}

@@ -83,6 +83,9 @@ func (c *Client) Create(ctx context.Context, path dfs.Path, o Options) (*Writer,
 	w.created = c.core.Host.Now()
 	w.ctx, w.cancel = c.core.Host.WithCancel(ctx)
 	w.sink = w.newSink()
+	for _, part := range o.Completion.GetParts() {
+		w.length += part.Length
+	}
 
 	for _, source := range o.Sources {
 		if err := w.WriteSource(source); err != nil {
@@ -373,7 +376,9 @@ func (w *Writer) complete() error {
 		w.status.ID = completed.ID
 		w.status.Version = completed.Version
 		w.status.Fingerprint = completed.Fingerprint
-		if renamed || (w.spliced > 0 && w.unwritten <= dfs.MaxCarriedBytes && w.staged == nil) {
+		// What S3 has copied from other files is not worth a download.
+		copied := w.spliced > w.unwritten && completed.ObjectStore == "s3"
+		if renamed || (w.spliced > 0 && w.unwritten <= dfs.MaxCarriedBytes && w.staged == nil && !copied) {
 			w.fillCache(completed)
 		}
 	}

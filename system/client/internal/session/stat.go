@@ -62,7 +62,7 @@ func (c *View) StatFor(ctx context.Context, path dfs.Path, need Need) (*dfs.File
 	if c.usesCache(path, nil) {
 		return c.Conn.Cache.Stat(ctx, c, path, need)
 	}
-	return c.getStatus(ctx, nil, &pb.GetStatus{Path: string(path)})
+	return c.getStatus(ctx, nil, &pb.GetStatus{Path: string(path), Bulk: need == WithinInterval})
 }
 
 // CachedStatus returns the status of path if the metadata cache has it, and otherwise nil.

@@ -10,9 +10,35 @@ import (
 	"github.com/forebay/forebay/system/worker/internal/dataserver/fetch"
 )
 
+// maxHeldBytes is the longest source that waits for the next message. Longer ones are copied in parts
+// anyway, which should begin at once.
+const maxHeldBytes = 16 << 20
+
+// addSource writes the source of m. A store can copy a small object only if nothing follows it, so
+// the first source of a write is held until the next message shows that.
+func (u *incomingWrite) addSource(ctx context.Context, m *proto.WriteRequest) error {
+	if u.next > 0 || m.Last || m.Source.Length > maxHeldBytes || len(m.Data) > 0 {
+		return u.writeSource(ctx, m, m.Last)
+	}
+
+	u.held = &proto.WriteRequest{Offset: m.Offset, Cache: m.Cache, Source: m.Source}
+	return nil
+}
+
+// writeHeldSource writes the source that addSource has held, if any. next is the message after it.
+func (u *incomingWrite) writeHeldSource(ctx context.Context, next *proto.WriteRequest) error {
+	m := u.held
+	if m == nil {
+		return nil
+	}
+
+	u.held = nil
+	return u.writeSource(ctx, m, next.Last && next.Source == nil && next.Length == 0 && len(next.Data) == 0)
+}
+
 // writeSource appends a range of another object, or zeros, to the write's object. It returns Stale
 // if the source has changed, unless the range is served from this worker's cache.
-func (u *incomingWrite) writeSource(ctx context.Context, m *proto.WriteRequest) error {
+func (u *incomingWrite) writeSource(ctx context.Context, m *proto.WriteRequest, final bool) error {
 	source := m.Source
 	if u.ufs == nil || len(m.Data) > 0 || m.Offset != u.next || source.Offset < 0 || source.Length < 0 ||
 		source.Length > maxObjectBytes-u.next {
@@ -25,14 +51,12 @@ func (u *incomingWrite) writeSource(ctx context.Context, m *proto.WriteRequest) 
 	}
 
 	mount := u.header.File.MountId
-	e := ufs.Extent{Offset: source.Offset, Length: source.Length}
-	if f := source.File; f != nil {
-		mount = f.MountId
-		e.Path = f.UfsPath
-		e.Fingerprint = f.Fingerprint
-		e.Last = e.Offset+e.Length == f.Length
+	if source.File != nil {
+		mount = source.File.MountId
 	}
 
+	e := extentOf(source)
+	e.Final = final
 	store, err := u.s.c.Mount(ctx, dfs.MountID(mount))
 	if err != nil {
 		return dfs.Wrap(err, "copy from", e.Path)
@@ -53,6 +77,16 @@ func (u *incomingWrite) writeSource(ctx context.Context, m *proto.WriteRequest) 
 
 	u.next, u.received = u.next+e.Length, u.received+e.Length
 	return dfs.Wrap(err, "write", u.name)
+}
+
+func extentOf(source *proto.SourceRange) ufs.Extent {
+	e := ufs.Extent{Offset: source.Offset, Length: source.Length}
+	if f := source.File; f != nil {
+		e.Path = f.UfsPath
+		e.Fingerprint = f.Fingerprint
+		e.Last = e.Offset+e.Length == f.Length
+	}
+	return e
 }
 
 // stopCaching discards what the write has cached. The client has the file fetched afterwards.

@@ -74,13 +74,17 @@ func (s *Server) write(stream grpc.ServerStream) (*proto.WriteResponse, error) {
 		}
 
 		received := u.received
+		if err := u.writeHeldSource(ctx, page.WriteRequest); err != nil {
+			return nil, err
+		}
+
 		switch {
 		case page.CloseStagingFile:
 			err = u.releaseStaged(stream)
 		case page.Length > 0:
 			err = u.writeStaged(page.WriteRequest)
 		case page.Source != nil:
-			u.sums, err = nil, u.writeSource(ctx, page.WriteRequest)
+			u.sums, err = nil, u.addSource(ctx, page.WriteRequest)
 		case len(page.Data) > 0:
 			u.sums, err = nil, u.writeChunk(ctx, page.WriteRequest)
 		}
@@ -118,6 +122,7 @@ type incomingWrite struct {
 	ufs      ufs.Writer            // nil unless the header has ToUfs
 	staged   disk.ScratchFile      // the header's staging file, while it is open
 	sums     *blockstore.Checksums // not nil while all data has come from that file
+	held     *proto.WriteRequest   // see addSource
 	received int64
 	next     int64 // next offset expected by the under store
 }
@@ -160,6 +165,13 @@ func (s *Server) begin(ctx context.Context, header *proto.WriteHeader) (*incomin
 		return nil, err
 	}
 
+	if header.Completion != nil {
+		u.stopCaching()
+		for _, part := range header.Completion.Parts {
+			u.received += part.Length
+		}
+	}
+
 	// A retry would wait for its first attempt's blocks.
 	if u.cache != nil && u.cacheIsOptional() && s.stuckWrites.Load() > 0 {
 		u.dropCache(s.c.Store.Stalled())
@@ -184,7 +196,12 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 		return nil, dfs.Wrap(err, "write", path)
 	}
 
-	w, err = store.Create(ctx, path, ufs.CreateOptions{Properties: properties, WaitForStore: true})
+	completion, err := completionOf(header, store)
+	if err != nil {
+		return nil, err
+	}
+
+	w, err = store.Create(ctx, path, ufs.CreateOptions{Properties: properties, WaitForStore: true, Completion: completion})
 	return w, dfs.Wrap(err, "write", path)
 }
 
