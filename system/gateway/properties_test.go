@@ -192,7 +192,9 @@ func TestProperties(t *testing.T) {
 			t.Errorf("%s was written with the ETag %s, and has %s, and %s in the store", key, etag, ours, theirs)
 		}
 		f.hasLabels(direct, key, labels)
-		isCached(key)
+		if key == "put" { // Parts are only passed on.
+			isCached(key)
+		}
 
 		f.ok(errorOf(gateway.CopyObject(f.ctx,
 			&s3.CopyObjectInput{Bucket: new(remote), Key: new(key + "-s3"), CopySource: new("remote/" + key)})))

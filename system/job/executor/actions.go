@@ -270,11 +270,3 @@ func (t *attempt) stillWaiting(ctx context.Context, files []*dfs.FileStatus, lat
 	}
 	return waiting
 }
-
-// removeFile removes a file from the namespace and the under store.
-func removeFile(t *attempt, ctx context.Context, s *dfs.FileStatus) (outcome, error) {
-	if err := t.limiter.take(ctx, 0, 1); err != nil {
-		return outcome{}, err
-	}
-	return outcome{}, t.c.Remove(ctx, string(s.Path), client.RemoveOptions{FileOnly: true})
-}

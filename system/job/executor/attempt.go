@@ -121,6 +121,8 @@ func (t *attempt) finish(ctx context.Context) error {
 		return t.finishPass(ctx)
 	case job.Load:
 		return t.checkStillCached(ctx)
+	case job.Remove:
+		return t.removeDirectories(ctx, dfs.Path(t.job.Roots[0].Path))
 	}
 	return t.removeEmpty(ctx, dfs.Path(t.job.Roots[0].Path))
 }
@@ -141,9 +143,17 @@ func (t *attempt) work(ctx context.Context) error {
 	}
 
 	g := host.NewGroup(t.h, t.concurrency())
+	process := func(s *dfs.FileStatus) error {
+		return g.Go(ctx, "job-file", func() error { t.processFile(ctx, do, s); return nil })
+	}
+
+	removals := &removalBatch{t: t, retry: process}
 	err = t.each(ctx, func(s *dfs.FileStatus) error {
 		if s.IsDir() && !kind.Directories {
 			return nil
+		}
+		if t.job.Spec.Kind == job.Remove && t.limiter == nil {
+			return removals.add(ctx, s)
 		}
 		if err := t.fullError(); err != nil {
 			return err
@@ -151,9 +161,10 @@ func (t *attempt) work(ctx context.Context) error {
 		if err := t.queueAnnouncedFiles(ctx, s); err != nil {
 			return err
 		}
-		return g.Go(ctx, "job-file", func() error { t.processFile(ctx, do, s); return nil })
+		return process(s)
 	})
 
+	err = cmp.Or(removals.flush(ctx), err)
 	_ = g.Wait(context.WithoutCancel(ctx)) // The goroutines observe ctx and record their own results.
 	if ctx.Err() != nil {
 		// Files that were interrupted are not counted as failed. Return an error, or the task would

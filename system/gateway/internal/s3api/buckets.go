@@ -66,6 +66,7 @@ func (b *store) HeadBucket(ctx context.Context, in *s3.HeadBucketInput) (*s3.Hea
 //nolint:staticcheck // versitygw chose the name.
 func (b *store) GetBucketAcl(ctx context.Context, in *s3.GetBucketAclInput) ([]byte, error) {
 	takeEncryptionHeader(ctx)
+	takeCompletionConditions(ctx)
 
 	skips := ctx.Value(readsObject) != nil || b.listsSnapshot(ctx, text(in.Bucket))
 	if skips && header(ctx, "X-Amz-Expected-Bucket-Owner") == nil {

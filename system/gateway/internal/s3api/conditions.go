@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 
@@ -16,6 +17,30 @@ import (
 
 // conditions are the If-Match and If-None-Match headers of a request.
 type conditions struct{ ifMatch, ifNoneMatch *string }
+
+// takenConditions is the key of the conditions that takeCompletionConditions has saved.
+const takenConditions = "forebay-conditions"
+
+// takeCompletionConditions hides the conditions of a CompleteMultipartUpload from versitygw, which
+// would refuse some that a PUT may have. Like takeEncryptionHeader, it must follow the check of the
+// signature.
+func takeCompletionConditions(ctx context.Context) {
+	request, ok := ctx.(*fasthttp.RequestCtx)
+	if !ok || !request.IsPost() || parameter(ctx, "uploadId") == nil || ctx.Value(takenConditions) != nil {
+		return
+	}
+
+	request.SetUserValue(takenConditions, conditions{header(ctx, "If-Match"), header(ctx, "If-None-Match")})
+	request.Request.Header.Del("If-Match")
+	request.Request.Header.Del("If-None-Match")
+}
+
+// completionConditions returns the conditions of a CompleteMultipartUpload.
+func completionConditions(ctx context.Context) conditions {
+	takeCompletionConditions(ctx)
+	c, _ := ctx.Value(takenConditions).(conditions)
+	return c
+}
 
 // matches reports whether a list of ETags is "*" or has one of s. Quotes are optional.
 func matches(s *dfs.FileStatus, list string) bool {

@@ -3,13 +3,13 @@ package s3api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"iter"
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
@@ -31,62 +31,55 @@ const (
 	// maxPartChecksumBytes limits the checksums of parts that an object's metadata records. That is
 	// enough for about 740 parts with CRC32, or 170 with SHA-256.
 	maxPartChecksumBytes = 8 << 10
-	// maxCachedParts is the most parts that an object of 64 MiB can have. A worker can cache such
-	// an object by copying its cached parts, but must fetch a larger one.
-	maxCachedParts = 13
 )
 
-// partName returns the name of a part's file. It includes the upload's ID, so that no other file
-// is taken for a part if a user renames another directory to u.Dir.
-func (u upload) partName(number int) string { return fmt.Sprintf("%05d.%s", number, u.ID) }
+// part is a finished part of an upload. A part that was passed on has it as its record.
+type part struct {
+	Number   int       `json:"number"`
+	ETag     string    `json:"etag"`
+	Size     int64     `json:"size"`
+	Written  time.Time `json:"written"`
+	Checksum checksum  `json:"checksum,omitzero"`
+	// Withheld has the mode bits that an object with this part must not get.
+	Withheld uint32 `json:"withheld,omitempty"`
 
-// partNumber is the inverse of partName.
-func (u upload) partNumber(name string) (number int, ok bool) {
-	digits, ok := strings.CutSuffix(name, "."+u.ID)
-	number, err := strconv.Atoi(digits)
-	return number, ok && err == nil
+	// One of these says where the part is.
+	StoreETag string `json:"storeETag,omitempty"`
+	file      *dfs.FileStatus
 }
 
-// partWriteType returns the write type of the part with the given number.
-func (r *request) partWriteType(number int32) dfs.WriteType {
-	switch {
-	case r.WriteType == dfs.WriteMustCache:
-		return dfs.WriteMustCache
-	case r.WriteType == dfs.WriteThrough || number > maxCachedParts:
-		return dfs.WriteThrough
+// parts yields the parts of u whose numbers are greater than after.
+func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
+	if u.Passed != nil {
+		return r.partRecords(u, after)
 	}
-	return dfs.WriteCacheThrough
+	return r.partFiles(u, after)
 }
 
-// writePart writes a part of u, and returns its ETag and its checksum. withheld has the mode bits
-// that an object with this part must not get.
-func (r *request) writePart(u upload, number int32, body io.Reader, want checksum, withheld uint32) (*digest, error) {
+// writePart writes the part p of u, of which it needs the number, the size and the withheld bits. It
+// returns p with the other fields.
+func (r *request) writePart(u upload, p part, body io.Reader, want checksum) (part, error) {
 	if required := u.Metadata.Checksum.Algorithm; required != "" && want.Algorithm != "" && want.Algorithm != required {
-		return nil, s3err.GetChecksumTypeMismatchErr(required, want.Algorithm)
+		return p, s3err.GetChecksumTypeMismatchErr(required, want.Algorithm)
 	}
 
 	want.Algorithm = cmp.Or(want.Algorithm, u.Metadata.Checksum.Algorithm)
 	d, err := newDigest(body, want)
 	if err != nil {
-		return nil, err
+		return p, err
 	}
 
-	put := object.Put{Path: u.Dir.Join(u.partName(int(number))), Body: d, Xattrs: func() map[string][]byte {
-		return xattrsOf(d.etag(), metadata{Checksum: d.checksum(), Withheld: withheld})
-	}}
-	put.Mode = new(privateFileMode)
-	put.Options = []client.CreateOption{client.WithWriteType(r.partWriteType(number))}
-
-	// A part is encrypted like its object. It does not get the class, which may forbid reading it.
-	if storage := u.Properties.Storage; storage.Encryption != "" {
-		storage.Class = ""
-		put.Options = append(put.Options, client.WithProperties(dfs.Properties{Storage: storage}))
+	if u.Passed != nil {
+		p, err = r.passPart(u, p, d)
+	} else {
+		err = r.writePartFile(u, int32(p.Number), d, p.Withheld)
+		p.ETag, p.Checksum, p.Written = d.etag(), d.checksum(), time.Now().UTC()
 	}
 
-	if _, err = put.Do(r.ctx, r.c.Client); object.IsAbsent(err) {
+	if object.IsAbsent(err) {
 		err = s3err.GetNoSuchUploadErr(u.ID)
 	}
-	return d, err
+	return p, err
 }
 
 // UploadPart writes a part.
@@ -102,22 +95,22 @@ func (b *store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 			return nil, s3err.GetChecksumTypeMismatchErr(c.Algorithm, "null")
 		}
 
-		d, err := r.writePart(u, *in.PartNumber, uploadedData(ctx, in.Body, *in.ContentLength), want, 0)
+		p := part{Number: int(*in.PartNumber), Size: *in.ContentLength}
+		p, err = r.writePart(u, p, uploadedData(ctx, in.Body, p.Size), want)
 		if err != nil {
 			return nil, err
 		}
 
 		reportEncryption(ctx, u.Properties.Storage)
-		out := &s3.UploadPartOutput{ETag: new(d.etag())}
+		out := &s3.UploadPartOutput{ETag: &p.ETag}
 		if want.Algorithm != "" || u.Metadata.Checksum.Algorithm != "" {
-			d.checksum().setIn(out)
+			p.Checksum.setIn(out)
 		}
 		return out, nil
 	})
 }
 
-// UploadPartCopy writes a range of another object as a part. The data passes through the gateway,
-// which must compute the part's ETag.
+// UploadPartCopy writes a range of another object as a part.
 func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) (s3response.CopyPartResult, error) {
 	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.CopyPartResult, err error) {
 		u, err := r.findUpload(in.Key, in.UploadId)
@@ -142,54 +135,36 @@ func (b *store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 			return out, err
 		}
 
-		body, err := object.ReadRange(r.ctx, r.c.Client, source, offset, length)
-		if err != nil {
-			return out, err
-		}
-		defer func() { _ = body.Close() }()
-
-		d, err := r.writePart(u, *in.PartNumber, body, checksum{}, 0o044&^source.PlainMode())
+		p := part{Number: int(*in.PartNumber), Size: length, Withheld: 0o044 &^ source.PlainMode()}
+		p, err = r.copyPart(u, p, client.Source{File: source, Offset: offset, Length: length})
 		if err != nil {
 			return out, err
 		}
 
 		reportEncryption(ctx, u.Properties.Storage)
-		out.ETag = new(d.etag())
-		out.LastModified = r.modTime(u.Dir.Join(u.partName(int(*in.PartNumber))))
+		out.ETag, out.LastModified = &p.ETag, p.Written
 		if u.Metadata.Checksum.Algorithm != "" {
-			d.checksum().setIn(&out)
+			p.Checksum.setIn(&out)
 		}
 		return out, nil
 	})
 }
 
-// part is a finished part of an upload.
-type part struct {
-	number int
-	*dfs.FileStatus
-}
-
-// parts yields the parts of u whose numbers are greater than after.
-func (r *request) parts(u upload, after int) iter.Seq2[part, error] {
-	return func(yield func(part, error) bool) {
-		for s, err := range r.c.List(r.ctx, string(u.Dir), client.WithResumeAfter(u.partName(min(after, maxParts)))) {
-			if object.IsAbsent(err) {
-				err = s3err.GetNoSuchUploadErr(u.ID)
-			}
-			if err != nil {
-				yield(part{}, err)
-				return
-			}
-
-			// Skip a part that another user may have written, or that another program has changed.
-			// Such a change drops the ETag attribute.
-			number, ok := u.partNumber(s.Name)
-			own := (s.Owner == u.Initiator.User || s.Owner == r.c.Identity().User) && s.Mode&0o022 == 0
-			if ok && own && s.Xattr[object.ETagXattr] != nil && !yield(part{number, s}, nil) {
-				return
-			}
+// copyPart is like writePart. The data passes through the gateway unless the under store has the
+// upload and the source, and the part needs no checksum.
+func (r *request) copyPart(u upload, p part, source client.Source) (part, error) {
+	if u.Passed != nil && u.Metadata.Checksum.Algorithm == "" {
+		if p, err := r.copyPassedPart(u, p, source); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+			return p, err
 		}
 	}
+
+	body, err := object.ReadRange(r.ctx, r.c.Client, source.File, source.Offset, source.Length)
+	if err != nil {
+		return p, err
+	}
+	defer func() { _ = body.Close() }()
+	return r.writePart(u, p, body, checksum{})
 }
 
 // ListParts returns one page of an upload's parts.
@@ -214,20 +189,15 @@ func (b *store) ListParts(ctx context.Context, in *s3.ListPartsInput) (s3respons
 				return out, err
 			}
 
-			entry := s3response.Part{
-				PartNumber: p.number, ETag: etagOf(p.FileStatus), Size: p.Length, LastModified: p.ModTime,
-			}
+			entry := s3response.Part{PartNumber: p.Number, ETag: p.ETag, Size: p.Size, LastModified: p.Written}
 			if out.ChecksumAlgorithm != "" {
-				metadataOf(p.FileStatus).Checksum.setIn(&entry)
+				p.Checksum.setIn(&entry)
 			}
-			out.Parts, out.NextPartNumberMarker = append(out.Parts, entry), p.number
+			out.Parts, out.NextPartNumberMarker = append(out.Parts, entry), p.Number
 		}
 		return out, nil
 	})
 }
-
-// errCompleted means that an earlier request has completed the upload.
-var errCompleted = errors.New("the upload is complete")
 
 // CompleteMultipartUpload concatenates the listed parts. A repeated request, to any gateway, waits
 // for the first one and returns the same result.
@@ -243,7 +213,7 @@ func (b *store) CompleteMultipartUpload(
 		var s *dfs.FileStatus
 		u, err := r.findUpload(in.Key, in.UploadId)
 		if err == nil {
-			s, err = r.complete(u, p, in)
+			s, err = r.complete(u, p, in, completionConditions(ctx))
 		}
 
 		if err != nil {
@@ -273,7 +243,9 @@ func completedBy(s *dfs.FileStatus, in *s3.CompleteMultipartUploadInput) bool {
 }
 
 // complete writes the object of an upload to p, and removes the upload.
-func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadInput) (*dfs.FileStatus, error) {
+func (r *request) complete(
+	u upload, p dfs.Path, in *s3.CompleteMultipartUploadInput, c conditions,
+) (*dfs.FileStatus, error) {
 	parts, err := r.listedParts(u, in)
 	if err != nil {
 		return nil, err
@@ -290,16 +262,14 @@ func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadI
 		return nil, err
 	}
 
-	var sources []client.Source
 	mode := uint32(0o644)
 	for _, part := range parts {
-		mode &^= metadataOf(part).Withheld
-		if n := len(m.Parts); n == 0 || m.Parts[n-1].Size != part.Length {
-			m.Parts = append(m.Parts, partRun{Size: part.Length})
+		mode &^= part.Withheld
+		if n := len(m.Parts); n == 0 || m.Parts[n-1].Size != part.Size {
+			m.Parts = append(m.Parts, partRun{Size: part.Size})
 		}
 		m.Parts[len(m.Parts)-1].Count++
-		m.PartChecksums = append(m.PartChecksums, metadataOf(part).Checksum.Value)
-		sources = append(sources, object.Whole(part))
+		m.PartChecksums = append(m.PartChecksums, part.Checksum.Value)
 	}
 
 	m.Upload = u.ID
@@ -311,23 +281,14 @@ func (r *request) complete(u upload, p dfs.Path, in *s3.CompleteMultipartUploadI
 	}
 
 	r.private = r.private || u.Private
-	s, err := r.put(object.Put{
+	put := object.Put{
 		Path: p, Xattrs: func() map[string][]byte { return xattrsOf(etag, m) },
 		Options: []client.CreateOption{client.WithProperties(u.Properties), client.WithMode(mode)},
-		Prepare: func(current *dfs.FileStatus) ([]client.Source, error) {
-			if current != nil && metadataOf(current).Upload == u.ID {
-				return nil, errCompleted
-			}
-			return sources, conditions{in.IfMatch, in.IfNoneMatch}.check(current)
-		},
-	}, conditions{})
-	if err == nil || errors.Is(err, errCompleted) {
-		if err := r.removeUpload(u); err != nil {
-			r.Log.Warn("cannot remove the parts of a completed upload; they will expire", "directory",
-				u.Dir, "error", err)
-		}
 	}
-	return s, err
+	if u.Passed != nil {
+		return r.completePassed(u, put, parts, c)
+	}
+	return r.concatenate(u, put, parts, c)
 }
 
 // checkPartList checks the form and the order of a completion's list. S3 reports these errors
@@ -348,51 +309,51 @@ func checkPartList(upload string, parts []types.CompletedPart) error {
 	return nil
 }
 
-// listedParts returns the files of the parts that a completion lists, after checking their ETags
+// listedParts returns the parts that a completion lists, after checking their ETags
 // and sizes.
-func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (files []*dfs.FileStatus, err error) {
+func (r *request) listedParts(u upload, in *s3.CompleteMultipartUploadInput) (parts []part, err error) {
 	if err := checkPartList(text(in.UploadId), in.MultipartUpload.Parts); err != nil {
 		return nil, err
 	}
 
-	uploaded := map[int32]*dfs.FileStatus{}
+	uploaded := map[int32]part{}
 	for p, err := range r.parts(u, 0) {
 		if err != nil {
 			return nil, err
 		}
-		uploaded[int32(p.number)] = p.FileStatus
+		uploaded[int32(p.Number)] = p
 	}
 
 	var size int64
 	for i, listed := range in.MultipartUpload.Parts {
 		number := *listed.PartNumber
-		switch s := uploaded[number]; {
-		case s == nil || !backend.AreEtagsSame(etagOf(s), *listed.ETag):
+		switch p, ok := uploaded[number]; {
+		case !ok || !backend.AreEtagsSame(p.ETag, *listed.ETag):
 			return nil, s3err.GetInvalidPartErr(u.ID, number, *listed.ETag)
-		case s.Length < backend.MinPartSize && i < len(in.MultipartUpload.Parts)-1:
-			return nil, s3err.GetEntityTooSmallErr(s.Length, backend.MinPartSize)
+		case p.Size < backend.MinPartSize && i < len(in.MultipartUpload.Parts)-1:
+			return nil, s3err.GetEntityTooSmallErr(p.Size, backend.MinPartSize)
 		default:
-			files = append(files, s)
-			size = size + s.Length
+			parts = append(parts, p)
+			size += p.Size
 		}
 	}
 
 	if in.MpuObjectSize != nil && *in.MpuObjectSize != size {
 		return nil, s3err.GetIncorrectMpObjectSizeErr(size, *in.MpuObjectSize)
 	}
-	return files, nil
+	return parts, nil
 }
 
 // combineChecksums derives the object's checksum from the checksums of its parts, and verifies the
 // checksums that the request lists. If the upload names no algorithm, the object gets a checksum
 // only if all parts use the same CRC algorithm.
-func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipartUploadInput) (c checksum, err error) {
+func combineChecksums(u upload, parts []part, in *s3.CompleteMultipartUploadInput) (c checksum, err error) {
 	c = u.Metadata.Checksum
 	if in.ChecksumType != "" && in.ChecksumType != c.Type {
 		return c, s3err.GetChecksumTypeMismatchOnMpErr(cmp.Or(c.Type, "null"))
 	}
 	if c.Algorithm == "" {
-		c = checksum{Algorithm: metadataOf(parts[0]).Checksum.Algorithm, Type: types.ChecksumTypeFullObject}
+		c = checksum{Algorithm: parts[0].Checksum.Algorithm, Type: types.ChecksumTypeFullObject}
 	}
 
 	var composite *utils.CompositeChecksumReader
@@ -404,8 +365,8 @@ func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipar
 	}
 
 	combinable := composite != nil || utils.IsChecksumComposable(c.Algorithm)
-	for i, s := range parts {
-		own := metadataOf(s).Checksum
+	for i, p := range parts {
+		own := p.Checksum
 		listed := in.MultipartUpload.Parts[i]
 		if composite != nil && len(checksumsIn(listed)) == 0 {
 			return c, apiError(http.StatusBadRequest, "InvalidRequest", fmt.Sprintf(
@@ -429,7 +390,7 @@ func combineChecksums(u upload, parts []*dfs.FileStatus, in *s3.CompleteMultipar
 		case i == 0:
 			c.Value = own.Value
 		default:
-			c.Value, err = utils.AddCRCChecksum(c.Algorithm, c.Value, own.Value, s.Length)
+			c.Value, err = utils.AddCRCChecksum(c.Algorithm, c.Value, own.Value, p.Size)
 		}
 
 		if err != nil {

@@ -69,6 +69,7 @@ func Start(l net.Listener, own *client.Client, cfg Config) (*Server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	b := &store{
 		Config: cfg, ctx: ctx, uploads: admin.For(own).Records(proto.RecordKind_RECORD_KIND_UPLOAD),
+		passedParts: admin.For(own).Records(proto.RecordKind_RECORD_KIND_PART), passed: admin.For(own).Uploads(),
 		statTopLevel: func(name string) (*dfs.FileStatus, error) {
 			return own.Stat(ctx, "/"+name, client.AsBulkWork())
 		},

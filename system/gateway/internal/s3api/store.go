@@ -31,6 +31,9 @@ type store struct {
 	Config
 	ctx     context.Context // ends when the server stops
 	uploads admin.Records
+	// passedParts has the records of the parts that under stores have, and passed sends those.
+	passedParts admin.Records
+	passed      admin.Uploads
 	// statTopLevel looks up a name in the root directory. versitygw needs that before it has
 	// authenticated a request.
 	statTopLevel func(name string) (*dfs.FileStatus, error)

@@ -15,19 +15,17 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/gateway/auth"
-	"github.com/forebay/forebay/system/gateway/internal/object"
 	"github.com/forebay/forebay/system/ufs"
 )
 
-// A multipart upload is a record in the journal, and a hidden directory with one file per part.
-// Unless the write type is MUST_CACHE, the parts are written to the under store, so an upload needs
-// no space in the cache and survives the loss of any gateway or worker. To complete the upload, the
-// under store concatenates the parts if it can, and otherwise a worker does.
+// A multipart upload is a record in the journal. Its parts are passed on to an S3 under store
+// (passed.go). Anywhere else, they are the files of a hidden directory (partfiles.go). Unless the write
+// type is MUST_CACHE, an upload thus needs no space in the cache, and survives the loss of any gateway
+// or worker.
 
 // uploadPrefix begins the name of an upload's directory.
 const uploadPrefix = ".forebay-upload-"
@@ -41,13 +39,19 @@ func isReserved(name string) bool {
 type upload struct {
 	Bucket     dfs.Path       `json:"bucket"`
 	Key        string         `json:"key"`
-	ID         string         `json:"id"` // sorts by time
-	Dir        dfs.Path       `json:"dir"`
+	ID         string         `json:"id"`  // sorts by time
+	Dir        dfs.Path       `json:"dir"` // empty if the parts are passed on
+	Passed     *passedUpload  `json:"passed,omitempty"`
 	Initiator  dfs.Identity   `json:"initiator"`
 	Private    bool           `json:"private,omitempty"`
 	Created    time.Time      `json:"created"`
 	Metadata   metadata       `json:"metadata"` // its checksum has no value
 	Properties dfs.Properties `json:"properties,omitzero"`
+}
+
+// uploadID returns the ID of an upload that is created at the given time.
+func uploadID(created time.Time) string {
+	return fmt.Sprintf("%016x%s", created.UnixNano(), rand.Text()[:16])
 }
 
 // uploadKey returns the key of a record. Records sort as ListMultipartUploads lists them.
@@ -129,7 +133,7 @@ func (b *store) CreateMultipartUpload(
 
 		now := time.Now().UTC()
 		u := upload{
-			Bucket: r.bucket, Key: text(in.Key), ID: fmt.Sprintf("%016x%s", now.UnixNano(), rand.Text()[:16]),
+			Bucket: r.bucket, Key: text(in.Key), ID: uploadID(now),
 			Initiator: r.c.Identity(), Private: r.private, Created: now,
 		}
 		u.Metadata.Checksum = checksum{Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType}
@@ -144,108 +148,28 @@ func (b *store) CreateMultipartUpload(
 	})
 }
 
-// createUpload records u and creates the directory for its parts. It creates that directory in the
-// highest ancestor of target that is in the same bucket and under store and that the caller may
-// write to. There the parts are least likely to disturb other programs, or to count toward the same
-// quota as the finished object.
+// createUpload records u, and makes a place for its parts.
 func (r *request) createUpload(u upload, target dfs.Path) error {
-	scope := r.c.Identity().Scope
-	if !scope.Writable(target.Parent()) {
+	if scope := r.c.Identity().Scope; !scope.Writable(target.Parent()) {
 		return scope.Refusal("start a multipart upload", string(target))
 	}
-	if scope.Path != "" { // The parts must be within the scope, which may be a prefix without keys.
-		if err := r.c.Mkdir(r.ctx, string(scope.Path), client.WithParents()); err != nil {
-			return err
-		}
+	if err := r.createPassed(u, target); !dfs.IsKind(err, dfs.UnsupportedFeature) {
+		return err
 	}
-
-	var places []dfs.Path
-	dir := dfs.Root
-	for _, name := range target.Parent().Components() {
-		dir = dir.Join(name)
-		s, err := r.c.Stat(r.ctx, string(dir))
-		if object.IsAbsent(err) {
-			break
-		} else if err != nil {
-			return err
-		} else if !s.IsDir() {
-			return s3err.GetAPIError(s3err.ErrObjectParentIsFile)
-		} else if s.Snapshot != nil {
-			return dfs.Errorf(dfs.ReadOnly, "upload to", string(target), "dataset snapshots are read-only")
-		} else if s.MountPoint {
-			places = nil
-		}
-
-		if scope.Contains(dir) {
-			places = append(places, dir)
-		}
-	}
-
-	var err error = s3err.GetBucketErr(s3err.ErrNoSuchBucket, r.bucket.Name())
-	for _, dir := range places {
-		u.Dir = dir.Join(uploadPrefix + u.ID)
-		if err := r.uploads.Put(r.ctx, u.recordKey(), encode(u)); err != nil {
-			// The record is written before the directory, so that expiry can find every directory.
-			return err
-		}
-		if err = r.c.Mkdir(r.ctx, string(u.Dir), client.WithMode(privateDirectoryMode)); err == nil {
-			return nil
-		} else if !dfs.IsKind(err, dfs.PermissionDenied) {
-			break
-		}
-	}
-
-	// If the cleanup fails, the upload expires.
-	if u.Dir == "" || dfs.IsKind(err, dfs.PermissionDenied) {
-		_ = r.removeRecord(u)
-	} else {
-		_ = r.removeUpload(u)
-	}
-	return err
+	return r.createDirectory(u, target)
 }
 
-// maxRemovalPasses limits how often removeUpload looks for parts that have arrived meanwhile.
-const maxRemovalPasses = 4
-
-// removeUpload removes the parts of u with the caller's permissions, and then its record.
+// removeUpload removes the parts of u, and then its record.
 func (r *request) removeUpload(u upload) error {
-	err := r.removeParts(u)
-	for pass := 1; pass < maxRemovalPasses && dfs.IsKind(err, dfs.NotEmpty); pass++ {
-		err = r.removeParts(u, client.WithSyncInterval(0))
+	if u.Passed == nil {
+		return r.removeDirectory(u)
 	}
 
-	if err != nil && !object.IsAbsent(err) {
+	// An upload whose store is no longer mounted is left to a lifecycle rule.
+	if err := r.passed.Abort(r.ctx, u.Passed.message()); err != nil && !dfs.IsKind(err, dfs.NotFound) {
 		return err
 	}
-	return r.removeRecord(u)
-}
-
-// removeParts removes the parts of u, and then their directory. The removal is not recursive,
-// because any user who may write to the parent can rename one of the caller's trees to u.Dir.
-func (r *request) removeParts(u upload, opts ...client.ListOption) error {
-	var removals errgroup.Group
-	removals.SetLimit(concurrentDeletes)
-
-	for s, err := range r.c.List(r.ctx, string(u.Dir), opts...) {
-		if err != nil {
-			return cmp.Or(removals.Wait(), err)
-		}
-		if _, ok := u.partNumber(s.Name); !ok {
-			continue
-		}
-
-		removals.Go(func() error {
-			if err := r.c.Remove(r.ctx, string(s.Path), client.RemoveOptions{FileOnly: true}); !object.IsAbsent(err) {
-				return err
-			}
-			return nil
-		})
-	}
-
-	if err := removals.Wait(); err != nil {
-		return err
-	}
-	return r.c.Remove(r.ctx, string(u.Dir), client.RemoveOptions{DirectoryOnly: true})
+	return r.removePassedRecords(u)
 }
 
 func (b *store) removeRecord(u upload) error {
@@ -284,9 +208,10 @@ func (b *store) expireUploads(as func(dfs.Identity) *client.Client) {
 				err = b.expireUpload(u, as(u.Initiator))
 			}
 			if err != nil && b.ctx.Err() == nil {
-				b.Log.Warn("cannot remove expired multipart uploads", "directory", u.Dir, "error", err)
+				b.Log.Warn("cannot remove expired multipart uploads", "bucket", u.Bucket, "key", u.Key, "error", err)
 			}
 		}
+		b.expirePassedParts()
 	}
 }
 
@@ -302,6 +227,12 @@ func (b *store) expireUpload(u upload, initiator *client.Client) error {
 	final := slices.Contains([]dfs.Kind{dfs.PermissionDenied, dfs.NotEmpty, dfs.IsDirectory}, dfs.KindOf(err))
 	if err == nil || (!final && time.Since(u.Created)-b.UploadExpiry < expiryRetryTime) {
 		return err
+	}
+
+	if u.Passed != nil {
+		b.Log.Warn("the under store keeps the parts of an expired multipart upload; abort it there",
+			"bucket", u.Bucket, "key", u.Key, "error", err)
+		return b.removePassedRecords(u)
 	}
 
 	b.Log.Warn("the directory of an expired multipart upload remains; check it, and remove it with 'forebay fs rm -r'",

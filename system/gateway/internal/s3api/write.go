@@ -1,18 +1,15 @@
 package s3api
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
 	"time"
 
-	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/versity/versitygw/backend"
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
-	"golang.org/x/sync/errgroup"
 
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/dfs"
@@ -261,97 +258,4 @@ func (r *request) modTime(p dfs.Path) time.Time {
 		return s.ModTime.UTC()
 	}
 	return time.Now().UTC()
-}
-
-// DeleteObject removes an object. A key that does not exist is no error.
-func (b *store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3.DeleteObjectOutput, error) {
-	return serve(ctx, b, in.Bucket, func(r *request) (*s3.DeleteObjectOutput, error) {
-		c, err := deleteConditions(ctx)
-		if err != nil {
-			return nil, err
-		}
-		return &s3.DeleteObjectOutput{}, r.remove(text(in.Key), text(in.VersionId), c)
-	})
-}
-
-// remove removes an object, and prunes its directories.
-func (r *request) remove(key, version string, c backend.ObjectDeletePreconditions) error {
-	p, isDir, invalid := pathOf(r.bucket, key)
-	if err := cmp.Or(checkVersion(version), invalid); err != nil { // The under store may have such a key.
-		return err
-	}
-
-	s, err := r.c.Stat(r.ctx, string(p))
-	if object.IsAbsent(err) { // Success must mean that the under store does not have the object either.
-		s, err = r.c.Stat(r.ctx, string(p), client.WithSyncInterval(0))
-	}
-
-	if err == nil && s.IsDir() && !isDir {
-		return r.checkShadowed(p, false)
-	}
-	if object.IsAbsent(err) || (err == nil && (s.IsDir() != isDir || (!isDir && !s.Completed))) {
-		return nil
-	} else if err != nil {
-		return err
-	}
-
-	o := client.RemoveOptions{DirectoryOnly: isDir, FileOnly: !isDir}
-	if text(c.IfMatch) == "*" {
-		c.IfMatch = nil
-	}
-
-	if c != (backend.ObjectDeletePreconditions{}) {
-		if err := backend.EvaluateObjectDeletePreconditions(etagFor(s, c.IfMatch), s.ModTime, s.Length, c); err != nil {
-			return err
-		}
-		o.Only = s.File()
-	}
-
-	switch err = r.c.Remove(r.ctx, string(p), o); {
-	case isDir && (dfs.IsKind(err, dfs.NotEmpty) || s.MountPoint): // The directory remains as a prefix of other keys.
-		if err := r.checkShadowed(p, true); err != nil || s.Xattr[metadataXattr] == nil {
-			return err
-		}
-		return cmp.Or(r.removeXattr(p, dfs.PropertiesXattr), r.removeXattr(p, metadataXattr))
-	case err != nil && !object.IsAbsent(err):
-		return err
-	}
-
-	r.prune(p.Parent())
-	return nil
-}
-
-// concurrentDeletes is the number of objects that one DeleteObjects request removes at a time.
-const concurrentDeletes = 32
-
-// DeleteObjects reports the outcome for each object. versitygw limits their number, and applies the
-// quiet mode.
-func (b *store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (s3response.DeleteResult, error) {
-	return serve(ctx, b, in.Bucket, func(r *request) (out s3response.DeleteResult, _ error) {
-		objects, errs := in.Delete.Objects, make([]error, len(in.Delete.Objects))
-		var removals errgroup.Group
-		removals.SetLimit(concurrentDeletes)
-
-		for i, o := range objects {
-			removals.Go(func() error {
-				errs[i] = r.convert(r.remove(text(o.Key), text(o.VersionId), backend.ObjectDeletePreconditions{
-					IfMatch: backend.TrimEtag(o.ETag), IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
-				}))
-				return nil
-			})
-		}
-
-		_ = removals.Wait() // The errors are in errs.
-		for i, o := range objects {
-			if failure, ok := errors.AsType[s3err.S3Error](errs[i]); ok {
-				e := failure.BaseError()
-				out.Error = append(out.Error, types.Error{
-					Key: o.Key, VersionId: o.VersionId, Code: &e.Code, Message: &e.Description,
-				})
-			} else {
-				out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
-			}
-		}
-		return out, nil
-	})
 }
