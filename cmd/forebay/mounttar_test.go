@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/forebay/forebay/system/testenv"
 )
 
 // entry is a member of an archive. The name of a directory ends with a slash.
@@ -97,4 +99,36 @@ func TestMountStoreTarRequests(t *testing.T) {
 			b.has(e.name, e.content)
 		}
 	}
+}
+
+// TestMountStoreTreeRequests counts the requests of rsync -a, and of both ways to remove a tree.
+func TestMountStoreTreeRequests(t *testing.T) {
+	t.Parallel()
+	testenv.NeedPrograms(t, "rsync")
+	const files = 400
+	b := newBucket(t)
+	m := newMachine(t, ordinaryUser).with(b.variables()...)
+	m.ok(fmt.Sprintf("for i in $(seq %d); do mkdir -p tree/$((i %% 4)); echo $i > tree/$((i %% 4))/$i; done", files))
+	m.ok("mkdir mnt; forebay mount s3://data mnt --background")
+
+	// After a pause, which a busy machine causes at random, a file rightly costs up to six requests more.
+	costs := func(command string, maxPerFile float64) {
+		t.Helper()
+		b.requests.Store(0)
+		b.pauses.Store(0)
+		m.within(10 * time.Minute).ok(command)
+		requests, pauses := b.requests.Load(), b.pauses.Load()
+		t.Logf("%s: %d requests and %d pauses", command, requests, pauses)
+		if float64(requests-6*pauses) > maxPerFile*files {
+			t.Errorf("want at most %v requests per file", maxPerFile)
+		}
+	}
+
+	costs("rsync -a tree mnt/", 4)
+	b.has("tree/1/1", "1\n")
+	m.ok("diff -r tree mnt/tree; cp -r tree mnt/second")
+	costs("rm -rf mnt/tree", 1.5)
+	costs("forebay fs rm -r mnt/second", 0.15)
+	m.ok(`test -z "$(ls mnt)"; fusermount3 -u mnt`)
+	m.awaitNothingLeft()
 }

@@ -236,6 +236,7 @@ func (fs *FS) remove(header *fuse.InHeader, name string, o client.RemoveOptions)
 		return err
 	}
 	fs.Inodes.Unlink(at)
+	fs.NoteUnlink(header.NodeId)
 	return nil
 }
 

@@ -96,6 +96,7 @@ type FS struct {
 	caching   Caching
 	space     spaceCache
 	contended contendedNames
+	emptied   emptiedDirectories
 }
 
 // New returns the shared part of a profile's file system.
@@ -221,7 +222,7 @@ func (fs *FS) resolve(header *fuse.InHeader, name string, out *fuse.EntryOut, cu
 		case current && fs.mustRecheck(old):
 			s, err = fuseclient.For(c).StatAtLeader(context.Background(), path)
 		case current:
-			s, err = fs.StatCurrent(context.Background(), c, old, path)
+			s, err = fs.statForLookup(c, at, old, path)
 		default:
 			s, err = fs.StatNode(context.Background(), c, old, path, known.Status)
 		}
@@ -246,6 +247,23 @@ func (fs *FS) resolve(header *fuse.InHeader, name string, out *fuse.EntryOut, cu
 		}
 		return fuse.OK
 	}
+}
+
+// statForLookup is StatCurrent for the lookup of a name, except for a known file in a directory that is
+// being emptied. An open of that file checks it again.
+func (fs *FS) statForLookup(c *client.Client, at inode.Dentry, old *inode.Node, path dfs.Path) (*dfs.FileStatus, error) {
+	ctx := context.Background()
+	if fs.emptied.has(at.Parent, fs.Host.Now()) && !fs.IsContended(at) {
+		if s, err := fuseclient.For(c).StatWithinInterval(ctx, path); err == nil && s.Type == dfs.TypeFile {
+			return s, nil
+		}
+	}
+
+	s, err := fs.StatCurrent(ctx, c, old, path)
+	if err != nil {
+		fs.emptied.forget(at.Parent)
+	}
+	return s, err
 }
 
 // Enter adds the entry e with status s to the inode table, increments its lookup count, and fills
