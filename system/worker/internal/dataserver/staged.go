@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/forebay/forebay/system/dfs"
+	"github.com/forebay/forebay/system/host"
 	"github.com/forebay/forebay/system/host/disk"
 	"github.com/forebay/forebay/system/host/flow"
 	"github.com/forebay/forebay/system/proto"
@@ -24,8 +25,9 @@ import (
 const (
 	// stagedReadBytes is the length of one read, which stays in the CPU's cache while it is used.
 	stagedReadBytes = 4 * blockstore.ChunkBytes
-	// residentBytes is how much of a file stays in the page cache after its upload.
-	residentBytes = 128 << 20
+	// residentShare is the part of the memory that a file may fill in the page cache. Linux by default
+	// begins to write back there too. Doing so earlier delays the journal's sync for the file's close.
+	residentShare = 10
 	// maxStagedVersions limits the versions that wait for their staging files.
 	maxStagedVersions = 256
 )
@@ -81,7 +83,7 @@ func (u *incomingWrite) writeStaged(m *proto.WriteRequest) error {
 	page := rpc.NewPageBuffer(stagedReadBytes)
 	defer page.Free()
 
-	var lender ufs.Lender = lentFile{u.staged, u.s.c.Fetcher.WriteBehind}
+	var lender ufs.Lender = lentFile{u.staged, u.s.c.Fetcher.WriteBehind, host.MemoryBytes(u.s.h) / residentShare}
 	end := m.Offset + m.Length
 	for at := m.Offset - m.Offset%blockstore.ChunkBytes; at < end; at += stagedReadBytes {
 		data := page.Bytes()[:min(end-at, stagedReadBytes)]
@@ -112,12 +114,13 @@ func (u *incomingWrite) writeStaged(m *proto.WriteRequest) error {
 // lentFile is a staging file as a ufs.Lender.
 type lentFile struct {
 	disk.ScratchFile
-	writeBehind *writebehind.Queue
+	writeBehind   *writebehind.Queue
+	residentBytes int64
 }
 
 // Sent keeps a huge file, such as a checkpoint, from filling the page cache.
 func (f lentFile) Sent(offset, length int64) {
-	if file, ok := f.ScratchFile.(disk.WriteBacker); ok && offset >= residentBytes {
+	if file, ok := f.ScratchFile.(disk.WriteBacker); ok && offset >= f.residentBytes {
 		f.writeBehind.Offer(length, func(context.Context) {
 			_ = file.WriteBack(offset, length) // What is not written fails its checksum in the cache.
 		})
