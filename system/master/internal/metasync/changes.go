@@ -71,6 +71,10 @@ func contradicts(n, parent *inodestore.Inode, e ufs.Entry, gone bool) bool {
 func (j *join) noteChanges() {
 	changed, onlyAdded := false, true
 	for _, d := range j.batch {
+		if d.Known != nil && j.sync.WillRecheck(d.Name) { // The listing may have raced with Forebay's own write.
+			continue
+		}
+
 		if contradicts(d.Known, j.dir, d.Entry, d.Gone) {
 			changed = true
 			onlyAdded = onlyAdded && d.Known == nil

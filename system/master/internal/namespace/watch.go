@@ -112,6 +112,14 @@ func (w *Watch) outdated(dir dfs.Path) bool {
 	return true
 }
 
+// WillRecheck reports whether Apply will return the name, because Forebay has changed or locked that
+// entry since the listing began.
+func (s ListingSync) WillRecheck(name string) bool {
+	s.Watch.e.mu.Lock()
+	defer s.Watch.e.mu.Unlock()
+	return s.Lock == nil && s.Watch.changed(s.ID, s.Dir, name)
+}
+
 // changed reports whether the listing of one entry of the directory parent, at dir, may be
 // outdated.
 func (w *Watch) changed(parent dfs.InodeID, dir dfs.Path, name string) bool {
