@@ -55,7 +55,7 @@ func TestListingsDoNotEndOwnBulkWork(t *testing.T) {
 
 	// The simulated store counts two requests for a write.
 	b.advance(time.Minute)
-	if requests := under.Counts().Requests; written != writers*each || requests > 2*written+150 {
+	if requests := under.Counts().Requests; written != writers*each || requests > 2*writers*each+150 {
 		t.Errorf("%d files have cost %d requests", written, requests)
 	}
 }

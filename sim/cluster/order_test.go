@@ -97,7 +97,6 @@ func TestMarkerFollowsData(t *testing.T) {
 		"empty":                      {"out/flag", written(0, dfs.WriteAsyncThrough)},
 		"with content":               {"out/_SUCCESS", written(short, dfs.WriteAsyncThrough)},
 		"summary":                    {"out/_committed_7", written(short, dfs.WriteAsyncThrough)},
-		"of a checkpoint":            {"out/.metadata", renamed(dfs.WriteAsyncThrough)},
 		"written through":            {"out/.done", written(short, dfs.WriteCacheThrough)},
 		"empty and written through":  {"out/flag", written(0, dfs.WriteThrough)},
 		"renamed while it is queued": {"out/_SUCCESS", renamed(dfs.WriteAsyncThrough)},
@@ -140,6 +139,21 @@ func TestMarkersFollowByRankAcrossFailover(t *testing.T) {
 	o.c.CrashMaster(o.c.Leader())
 	o.advance(30 * time.Second)
 	o.wantOrder("out/part-1", "out/part-0", "out/_metadata", "out/empty", "out/_SUCCESS")
+}
+
+// TestCheckpointIndexFollowsShards writes as torch.distributed.checkpoint does, which must not wait.
+func TestCheckpointIndexFollowsShards(t *testing.T) {
+	o := newOrderTest(t, 1, true)
+	o.queue("out/__0_0.distcp", 20*time.Second)
+	o.queue("out/.metadata.tmp", 10*time.Millisecond)
+	o.advance(time.Second)
+	o.step("rename", func(ctx context.Context) error {
+		return o.client.Rename(ctx, "/m/out/.metadata.tmp", "/m/out/.metadata")
+	})
+	o.wantAbsent("out/__0_0.distcp")
+
+	o.advance(30 * time.Second)
+	o.wantOrder("out/__0_0.distcp", "out/.metadata")
 }
 
 // TestDirectoryRenameFollowsFiles checks that a renamed directory has all of its files when it

@@ -69,7 +69,7 @@ func TestRemoveFilesSurvivesLeaderKills(t *testing.T) {
 				_, inStore := under.Peek(dfs.Path("/m").Relative(s.Path))
 				_, known := b.client.Stat(ctx, string(s.Path), client.WithSyncInterval(0))
 				if err := errs[i+1]; (inStore == nil) != (known == nil) || (err == nil && inStore == nil) {
-					return fmt.Errorf("step %d: %s: removal: %w, store: %w, stat: %w", step, s.Path, err, inStore, known)
+					return fmt.Errorf("step %d: removal: %w, store: %w, stat: %w", step, err, inStore, known)
 				}
 			}
 			return nil

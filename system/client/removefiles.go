@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 
 	"github.com/forebay/forebay/system/client/internal/session"
 	"github.com/forebay/forebay/system/dfs"
@@ -61,12 +62,13 @@ func batchesOf(files []*dfs.FileStatus) (batches [][]int) {
 
 		seen[s.Path] = true
 		pathBytes += len(s.Path)
-		if s.MountID != mount || pathBytes > maxBatchPathBytes || len(batches[len(batches)-1]) == ufs.RemoveBatchFiles {
+		full := len(batches) == 0 || len(batches[len(batches)-1]) == ufs.RemoveBatchFiles
+		if full || s.MountID != mount || pathBytes > maxBatchPathBytes {
 			batches, mount, pathBytes = append(batches, nil), s.MountID, len(s.Path)
 		}
 		batches[len(batches)-1] = append(batches[len(batches)-1], i)
 	}
-	return batches
+	return slices.DeleteFunc(batches, func(batch []int) bool { return len(batch) == 1 })
 }
 
 // removeBatch sends the files with the given indexes in one request. That settles them if it removes

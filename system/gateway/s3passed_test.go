@@ -5,6 +5,7 @@ package gateway_test
 import (
 	"bytes"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -110,6 +111,15 @@ func TestS3PassedUploads(t *testing.T) {
 	f.ok(u.complete())
 	stored("contended", []byte("ours"))
 
+	// A lifecycle rule ends an upload.
+	u = f.beginUpload(c, "expired", []byte("x"))
+	open, err := direct.ListMultipartUploads(f.ctx, &s3.ListMultipartUploadsInput{Bucket: u.Bucket})
+	f.ok(err)
+	f.ok(errorOf(direct.AbortMultipartUpload(f.ctx,
+		&s3.AbortMultipartUploadInput{Bucket: u.Bucket, Key: u.Key, UploadId: open.Uploads[0].UploadId})))
+	f.fails("NoSuchUpload", errorOf(c.UploadPart(f.ctx, u.part(2, []byte("y")))))
+	f.fails("NoSuchUpload", u.complete())
+
 	// An abort reaches the store.
 	u = f.beginUpload(c, "aborted", first)
 	f.ok(errorOf(c.AbortMultipartUpload(f.ctx,
@@ -126,9 +136,16 @@ func TestS3BatchDelete(t *testing.T) {
 	f := start(t, 1)
 	store := f.mountS3()
 	c, direct := f.alice.s3(f.gateway), s3Client(store.Endpoint, remotestore.AccessKey, remotestore.SecretKey)
+	deleteAll := func(keys []types.ObjectIdentifier) *s3.DeleteObjectsOutput {
+		in := &s3.DeleteObjectsInput{Bucket: new(remote), Delete: &types.Delete{Objects: keys}}
+		out, err := c.DeleteObjects(f.ctx, in)
+		f.ok(err)
+		return out
+	}
+
 	for i := range 201 {
-		f.ok(errorOf(direct.PutObject(f.ctx,
-			&s3.PutObjectInput{Bucket: new(remote), Key: new(fmt.Sprintf("%03d", i)), Body: bytes.NewReader([]byte("x"))})))
+		in := &s3.PutObjectInput{Bucket: new(remote), Key: new(fmt.Sprintf("%03d", i)), Body: strings.NewReader("x")}
+		f.ok(errorOf(direct.PutObject(f.ctx, in)))
 	}
 
 	listed, err := c.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(remote)})
@@ -139,16 +156,23 @@ func TestS3BatchDelete(t *testing.T) {
 	}
 
 	before, _ := store.Counts()
-	out, err := c.DeleteObjects(f.ctx, &s3.DeleteObjectsInput{Bucket: new(remote), Delete: &types.Delete{Objects: keys}})
-	f.ok(err)
+	out := deleteAll(keys)
 	after, _ := store.Counts()
 	if cost := after.Since(before); len(out.Deleted) != len(keys) || cost.Requests > 10 {
 		t.Errorf("%d keys are deleted, with the errors %+v and the cost %+v", len(out.Deleted), out.Errors, cost)
 	}
 
+	keys = nil
+	for _, key := range []string{"x/", "x/a/", "x/a/b/"} {
+		f.ok(errorOf(direct.PutObject(f.ctx, &s3.PutObjectInput{Bucket: new(remote), Key: &key})))
+		keys = append(keys, types.ObjectIdentifier{Key: &key})
+	}
+	deleteAll(keys)
+
 	for _, lister := range []*s3.Client{c, direct} {
 		left, err := lister.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(remote)})
-		if f.ok(err); len(left.Contents) != 1 || *left.Contents[0].Key != "000" {
+		f.ok(err)
+		if len(left.Contents) != 1 || *left.Contents[0].Key != "000" {
 			t.Errorf("%d keys are left", len(left.Contents))
 		}
 	}

@@ -11,8 +11,8 @@ type Rank int
 // The ranks, in the order in which they appear.
 const (
 	RankData       Rank = iota
-	RankSummary         // a name that begins with "_", such as _metadata, or with ".metadata"
-	RankEmpty           // any other empty file
+	RankSummary         // a name that begins with "_", such as _metadata or _committed_7
+	RankEmpty           // any other empty file, and the .metadata that follows PyTorch's __0_0.distcp
 	RankCompletion      // a name such as _SUCCESS, DONE or table.done
 	RankDirectory       // the new name of a renamed directory
 )
@@ -27,9 +27,9 @@ func RankOf(name string, sizeBytes int64) Rank {
 	}
 
 	switch {
-	case sizeBytes == 0:
+	case sizeBytes == 0 || name == ".metadata" || name == ".metadata.tmp":
 		return RankEmpty
-	case strings.HasPrefix(name, "_"), strings.HasPrefix(name, ".metadata"): // PyTorch renames .metadata.tmp.
+	case strings.HasPrefix(name, "_"):
 		return RankSummary
 	}
 	return RankData

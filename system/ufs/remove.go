@@ -38,9 +38,7 @@ type Removal struct {
 	// Tried is the start of an attempt that may have taken effect, or zero. Another program may have
 	// written the path since, so the next attempt calls Confirm first.
 	Tried time.Time
-	// AtMostOnce makes Confirm doubt an object from the second of Tried, even with equal bytes.
-	AtMostOnce bool
-	Done       bool // the store does not have the file
+	Done  bool // the store does not have the file
 }
 
 // Confirm returns nil unless an earlier attempt may have removed the file. Otherwise it returns
@@ -55,8 +53,7 @@ func (f Removal) Confirm(ctx context.Context, s Store) error {
 		return err
 	}
 
-	newer := e.ModTime.After(f.Tried) || (f.AtMostOnce && e.MayPostdate(f.Tried))
-	if (f.Fingerprint != "" && e.Fingerprint != f.Fingerprint) || (newer && !IsPOSIX(s)) {
+	if (f.Fingerprint != "" && e.Fingerprint != f.Fingerprint) || (e.MayPostdate(f.Tried) && !IsPOSIX(s)) {
 		return ErrUnconfirmed("remove", f.Path)
 	}
 	return nil

@@ -14,7 +14,7 @@ type Uploader interface {
 	// BeginUpload returns the ID of a new upload to path, or UnsupportedFeature.
 	BeginUpload(ctx context.Context, path string, p dfs.Properties) (id string, err error)
 	// PutPart writes a part, and returns its ETag. The store keeps the part only if r yields all of
-	// its bytes.
+	// its bytes. It returns NotFound if the store does not have the upload.
 	PutPart(ctx context.Context, u Upload, part Part, r io.Reader) (etag string, err error)
 	// CopyPart is like PutPart for an extent of the same store, which that copies by itself. It
 	// returns UnsupportedFeature if it cannot.

@@ -251,7 +251,9 @@ func (fs *FS) resolve(header *fuse.InHeader, name string, out *fuse.EntryOut, cu
 
 // statForLookup is StatCurrent for the lookup of a name, except for a known file in a directory that is
 // being emptied. An open of that file checks it again.
-func (fs *FS) statForLookup(c *client.Client, at inode.Dentry, old *inode.Node, path dfs.Path) (*dfs.FileStatus, error) {
+func (fs *FS) statForLookup(
+	c *client.Client, at inode.Dentry, old *inode.Node, path dfs.Path,
+) (*dfs.FileStatus, error) {
 	ctx := context.Background()
 	if fs.emptied.has(at.Parent, fs.Host.Now()) && !fs.IsContended(at) {
 		if s, err := fuseclient.For(c).StatWithinInterval(ctx, path); err == nil && s.Type == dfs.TypeFile {

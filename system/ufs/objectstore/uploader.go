@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"io"
+	"time"
 
 	"github.com/forebay/forebay/system/dfs"
 	"github.com/forebay/forebay/system/host"
@@ -13,9 +14,13 @@ import (
 
 // This file implements ufs.Uploader, for a bucket that is an UploadResumer.
 
-// checksummedShare is the largest part of the process's memory in which a part waits for its
-// checksum. A larger one is sent without.
-const checksummedShare = 16
+// A part is held in memory for its checksum. It is sent without one if it needs more than
+// 1/checksummedShare of the process's memory, or if slow clients leave no room for maxRoomWait. After
+// a second, its reservation would exceed the budget.
+const (
+	checksummedShare = 16
+	maxRoomWait      = 750 * time.Millisecond
+)
 
 // uploadID is the ID of a ufs.Upload, as JSON. The last two fields are those of a writer.
 type uploadID struct {
@@ -75,35 +80,40 @@ func (s *Store) PutPart(ctx context.Context, u ufs.Upload, part ufs.Part, r io.R
 		return "", err
 	}
 
-	if part.Size > host.MemoryBytes(s.h)/checksummedShare {
+	buffer := &partBuffer{s: s}
+	defer buffer.unreserve()
+	if !buffer.makeRoom(ctx, part.Size) {
 		part, err = upload.StreamPart(ctx, part.Number, r, part.Size)
 		return part.ETag, s.convert(err, "write", s.key(u.Path))
 	}
-
-	capacity := part.Size
-	if capacity > s.cfg.PartBytes/4 { // Such a buffer is reused.
-		capacity = max(capacity, s.cfg.PartBytes)
-	}
-
-	buffer := &partBuffer{s: s}
-	defer buffer.unreserve()
-	if err := buffer.grow(ctx, capacity, capacity); err != nil {
-		return "", dfs.Wrap(err, "write", u.Path)
-	}
-
-	sent := buffer.reserved.Sending() // The part ends whatever other writers do, so they must wait for it.
-	defer sent()
 
 	data := buffer.data[:part.Size]
 	if _, err := io.ReadFull(r, data); err != nil {
 		return "", dfs.Wrap(err, "write", u.Path)
 	}
 
+	sent := buffer.reserved.Sending()
+	defer sent()
+
 	part, err = upload.PutPart(ctx, part.Number, PartOf(data))
 	if err == nil {
 		buffer.recycle()
 	}
 	return part.ETag, s.convert(err, "write", s.key(u.Path))
+}
+
+// makeRoom gives an empty buffer the capacity for a caller's part, and reports whether it could.
+func (b *partBuffer) makeRoom(ctx context.Context, sizeBytes int64) bool {
+	if sizeBytes > host.MemoryBytes(b.s.h)/checksummedShare {
+		return false
+	}
+	if sizeBytes > b.s.cfg.PartBytes/4 { // Such a buffer is reused.
+		sizeBytes = max(sizeBytes, b.s.cfg.PartBytes)
+	}
+
+	ctx, cancel := b.s.h.WithTimeout(ctx, maxRoomWait)
+	defer cancel()
+	return b.grow(ctx, sizeBytes, sizeBytes) == nil
 }
 
 // CopyPart implements ufs.Uploader.

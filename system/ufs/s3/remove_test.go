@@ -22,11 +22,11 @@ func TestRemoveFilesAgain(t *testing.T) {
 		paths              []string
 		applied, rewritten bool
 	}{
-		"a batch is lost":                       {[]string{"a", "b"}, false, false},
-		"the reply to a batch is lost":          {[]string{"a", "b"}, true, false},
-		"a file of a batch is written again":    {[]string{"a", "b"}, true, true},
-		"the reply for a single file is lost":   {[]string{"a"}, true, false},
-		"a single file is written again, later": {[]string{"a"}, true, true},
+		"a batch is lost":                     {[]string{"a", "b"}, false, false},
+		"the reply to a batch is lost":        {[]string{"a", "b"}, true, false},
+		"a file of a batch is written again":  {[]string{"a", "b"}, true, true},
+		"the reply for a single file is lost": {[]string{"a"}, true, false},
+		"a single file is written again":      {[]string{"a"}, true, true},
 	} {
 		testenv.RunVirtual(t, name, func(t *testing.T) {
 			server := s3fake.Start(t)
@@ -43,14 +43,15 @@ func TestRemoveFilesAgain(t *testing.T) {
 					return &s3fake.Failure{Status: http.StatusInternalServerError, After: test.applied}
 				}
 				if test.rewritten && failed.Load() && !written.Swap(true) {
-					server.Put("a", "theirs")
+					server.Put("a", "ours") // Only its time differs.
 				}
 				return nil
 			})
 
 			err := ufs.RemoveFiles(t.Context(), s, files)
 			left := slices.DeleteFunc(test.paths, func(key string) bool { return !slices.Contains(server.Keys(), key) })
-			if test.rewritten && (!dfs.IsKind(err, dfs.Unknown) || !slices.Equal(left, []string{"a"}) || files[0].Done) {
+			spared := slices.Equal(left, []string{"a"}) && !files[0].Done
+			if test.rewritten && (!dfs.IsKind(err, dfs.Unknown) || !spared) {
 				t.Errorf("%q are left after %v, want the new object and an unknown outcome", left, err)
 			}
 			if !test.rewritten && (err != nil || len(left) > 0 || !files[0].Done) {

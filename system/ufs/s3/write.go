@@ -10,7 +10,6 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"net/http"
 	"slices"
 
@@ -85,16 +84,6 @@ func (b *bucket) NewUpload(ctx context.Context, key string, p dfs.Properties) (o
 
 	id, err := b.core.NewMultipartUpload(ctx, b.name, key, o)
 	return upload{b, key, id}, err
-}
-
-var _ objectstore.UploadResumer = (*bucket)(nil)
-
-func (b *bucket) ResumeUpload(key, id string) objectstore.ResumedUpload { return upload{b, key, id} }
-
-func (u upload) StreamPart(ctx context.Context, number int, r io.Reader, sizeBytes int64) (objectstore.Part, error) {
-	o := minio.PutObjectPartOptions{DisableContentSha256: true}
-	part, err := u.once.PutObjectPart(ctx, u.name, u.key, u.id, number, r, sizeBytes, o)
-	return objectstore.Part{Number: number, ETag: part.ETag}, err
 }
 
 func (u upload) PutPart(ctx context.Context, number int, data *objectstore.PartData) (objectstore.Part, error) {

@@ -51,7 +51,7 @@ func (c *Client) CopyPart(ctx context.Context, u *pb.StoreUpload, number int32, 
 		return nil, err
 	}
 	if !s.isStored() || uint64(s.File.MountID) != u.MountId || s.Length == 0 {
-		return nil, dfs.Errorf(dfs.UnsupportedFeature, "copy from", string(s.File.Path), "it is not in the upload's store")
+		return nil, dfs.Errorf(dfs.UnsupportedFeature, "copy from", string(s.File.Path), "it is in another store")
 	}
 
 	first := &pb.WriteRequest{
@@ -118,7 +118,8 @@ func (c *Client) sendPart(
 ) (part *pb.UploadedPart, err error) {
 	h := first.Part
 	timeout := uploadTimeout + time.Duration(h.Length/minPartRate)*time.Second
-	err = c.anyWorker(ctx, uploadKey(h.Upload.UfsPath, h.Number), timeout, func(ctx context.Context, w pb.DataClient) error {
+	key := uploadKey(h.Upload.UfsPath, h.Number)
+	err = c.anyWorker(ctx, key, timeout, func(ctx context.Context, w pb.DataClient) error {
 		stream, err := w.UploadPart(ctx, rpc.PageCodec(), host.BulkData{})
 		if err == nil {
 			err = stream.Send(first)

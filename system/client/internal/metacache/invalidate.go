@@ -131,12 +131,17 @@ func (s *Cache) forgetAll() {
 // The leader sends no invalidation for the times of a directory that has changed recently, and a
 // client must see its own changes at once.
 func (s *Cache) Mutated(mutation *pb.Operation, result *pb.Result) {
-	if !s.c.Config.MetadataCache || len(result.GetDirectoryTimes()) == 0 {
+	batch := mutation.GetRemoveFiles()
+	if !s.c.Config.MetadataCache || (len(result.GetDirectoryTimes()) == 0 && batch == nil) {
 		return
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
+
+	if batch != nil { // Its result has no times.
+		s.forgetTreeLocked(dfs.Path(batch.Path))
+	}
 
 	for _, path := range [...]string{
 		mutation.GetCreateFile().GetPath(), mutation.GetMakeDirectory().GetPath(), mutation.GetRemove().GetPath(),

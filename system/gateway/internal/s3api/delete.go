@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
@@ -76,7 +77,7 @@ func forEach[T any](elements []T, do func(int, T)) {
 }
 
 // removeKeys removes objects, prunes their directories, and returns an error or nil for each. Plain
-// files go first and together, and so a directory's key finds it empty.
+// files go first and together, and then the deepest keys, so that a directory's key finds it empty.
 func (r *request) removeKeys(keys []deletion) []error {
 	found := make([]*dfs.FileStatus, len(keys))
 	forEach(keys, func(i int, d deletion) { found[i] = r.plainFile(d) })
@@ -84,9 +85,11 @@ func (r *request) removeKeys(keys []deletion) []error {
 	errs := make([]error, len(keys))
 	files := slices.DeleteFunc(slices.Clone(found), func(s *dfs.FileStatus) bool { return s == nil })
 	results := r.c.RemoveFiles(r.ctx, files)
-	emptied := map[dfs.Path]bool{}
+	emptied, others := map[dfs.Path]bool{}, map[int][]int{}
 	for i, s := range found {
 		if s == nil {
+			depth := strings.Count(strings.TrimSuffix(keys[i].key, "/"), "/")
+			others[depth] = append(others[depth], i)
 			continue
 		}
 
@@ -95,11 +98,9 @@ func (r *request) removeKeys(keys []deletion) []error {
 		}
 	}
 
-	forEach(keys, func(i int, d deletion) {
-		if found[i] == nil {
-			errs[i] = r.remove(d.key, d.version, d.conditions)
-		}
-	})
+	for _, depth := range slices.Backward(slices.Sorted(maps.Keys(others))) {
+		forEach(others[depth], func(_, i int) { errs[i] = r.remove(keys[i].key, keys[i].version, keys[i].conditions) })
+	}
 	forEach(slices.Sorted(maps.Keys(emptied)), func(_ int, dir dfs.Path) { r.prune(dir) })
 	return errs
 }

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/versity/versitygw/s3err"
+
 	"github.com/forebay/forebay/system/client"
 	"github.com/forebay/forebay/system/client/admin"
 	"github.com/forebay/forebay/system/dfs"
@@ -128,9 +130,19 @@ func (r *request) completePassed(u upload, put object.Put, parts []part, c condi
 
 	put.Options = append(put.Options, admin.WithCompletion(completion))
 	s, err := r.put(put, c)
-	if dfs.IsKind(err, dfs.DataLost) { // The store has given the upload up.
+	if err != nil { // An earlier request, or this one, may have committed without learning of it.
+		if now, statErr := r.c.Stat(r.ctx, string(put.Path)); statErr == nil && metadataOf(now).Upload == u.ID {
+			_ = r.removePassedRecords(u) // Otherwise they expire.
+			return nil, errCompleted
+		}
+	}
+
+	switch dropped := dfs.IsKind(err, dfs.DataLost); {
+	case dropped && completion.Overwrite:
+		return nil, s3err.GetNoSuchUploadErr(u.ID)
+	case dropped: // As at Amazon, another write may have ended it.
 		return nil, dfs.Errorf(dfs.Incomplete, "complete the upload to", u.Key, "%s", dfs.DetailOf(err))
-	} else if err != nil {
+	case err != nil:
 		return nil, err
 	}
 

@@ -206,23 +206,24 @@ func TestTinyTrees(t *testing.T) {
 	})
 }
 
+// fill makes a directory with 30 files, and returns how many of their names were checked.
+func (j job) fill(dir string) (checked int) {
+	j.Created(dfs.Path(dir))
+	for i := range 30 {
+		if j.use(NewNames, "%s/%d", dir, i).ID == 0 {
+			checked++
+		}
+	}
+	return checked
+}
+
 // TestNewSiblings checks a job that fills one new directory after another.
 func TestNewSiblings(t *testing.T) {
-	fill := func(j job, dir string) (checked int) {
-		j.Created(dfs.Path(dir))
-		for i := range 30 {
-			if j.use(NewNames, "%s/%d", dir, i).ID == 0 {
-				checked++
-			}
-		}
-		return checked
-	}
-
 	testenv.RunVirtual(t, "only the first needs a proof, until the job rests", func(t *testing.T) {
 		j := newJob(0)
-		first, second := fill(j, "/m/a"), fill(j, "/m/b")
+		first, second := j.fill("/m/a"), j.fill("/m/b")
 		time.Sleep(maxGap)
-		if third := fill(j, "/m/c"); first != minNames-1 || second != 0 || third != first {
+		if third := j.fill("/m/c"); first != minNames-1 || second != 0 || third != first {
 			t.Errorf("%d, %d and %d names were checked", first, second, third)
 		}
 	})
@@ -231,7 +232,7 @@ func TestNewSiblings(t *testing.T) {
 		j := newJob(0)
 		j.Created("/m/b")
 		time.Sleep(pause)
-		fill(j, "/m/a")
+		j.fill("/m/a")
 		if work := j.use(NewNames, "/m/b/0"); !work.Since.Equal(time.Now()) {
 			t.Errorf("its first name belongs to %+v", work)
 		}
@@ -239,7 +240,7 @@ func TestNewSiblings(t *testing.T) {
 
 	testenv.RunVirtual(t, "a new file is checked again after a pause", func(t *testing.T) {
 		j := newJob(0)
-		fill(j, "/m/a")
+		j.fill("/m/a")
 		during, elsewhere := j.IsAmongNewNames("/m/a/29"), j.IsAmongNewNames("/m/other/0")
 		time.Sleep(pause)
 		if after := j.IsAmongNewNames("/m/a/29"); !during || elsewhere || after {

@@ -27,7 +27,7 @@ var probeIntentFound = host.NewProbe("a retry finds the intent of an under-store
 //   - It is deleted with the mutation's entry, with a definite failure, with its session, or some
 //     time after its client has given up.
 //   - It has a redo record only while nothing else has been logged about its paths, so a new leader
-//     may safely execute that record.
+//     may safely execute that record. A batch of removals is the exception: it names versions.
 
 // intentKey returns a mutation's key in TableIntent.
 func intentKey(session dfs.SessionID, sequence uint64) []byte {

@@ -52,6 +52,12 @@ func Audit(
 			Kind: kind, Principal: req.Principal(), User: req.Identity.User, Op: string(s.field.Name()),
 			Path: s.path(ops[i]), Detail: describe(ops[i]), Err: rpc.ErrorFromProto(result.GetError()),
 		}
+		if batch := ops[i].GetRemoveFiles(); batch != nil && event.Err == nil {
+			if result.FilesAffected == 0 { // Each file gets an operation of its own.
+				continue
+			}
+			event.Detail = fmt.Sprintf("%d of %s", result.FilesAffected, event.Detail)
+		}
 		if to := result.GetResolved(); to != nil {
 			event.Detail = strings.TrimSpace(event.Detail + " through symbolic links in " + event.Path)
 			event.Path = to.Path

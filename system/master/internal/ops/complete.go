@@ -205,7 +205,8 @@ func completeLocked(
 		}
 	}
 
-	if !at.Mount.POSIX && plan.File.Persist != dfs.Persisted && r.Overwritten == nil && !k.Resumed() {
+	isNew := plan.File.Persist != dfs.Persisted && r.Overwritten == nil && !k.Resumed()
+	if isNew && !at.Mount.POSIX && at.Mount.Interval() != 0 {
 		if expected, _ := plan.Condition(at.Path()); expected.Absent {
 			c.written.add(plan.File.ID, entry, c.Host.Now())
 		}

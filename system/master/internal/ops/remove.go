@@ -221,10 +221,7 @@ func removeFile(
 
 // removalOf describes the removal of the file n, which is at p. For attempted, see removeFile.
 func removalOf(mount *mounttable.Mount, p dfs.Path, n *inodestore.Inode, attempted time.Time) ufs.Removal {
-	f := ufs.Removal{
-		Path: mount.Path.Relative(p), Fingerprint: namespace.StoredFingerprint(n, p),
-		AtMostOnce: mount.Interval() == 0 || !attempted.IsZero(),
-	}
+	f := ufs.Removal{Path: mount.Path.Relative(p), Fingerprint: namespace.StoredFingerprint(n, p)}
 	if f.Fingerprint != "" {
 		f.Tried = attempted
 	}

@@ -40,6 +40,9 @@ func (t *TreeRemoval) eachKey(ctx context.Context, top treeEntry, visit func(ufs
 		if err != nil {
 			return err
 		}
+		if more && page[len(page)-1].Name == "" { // No listing can resume after the top's own marker.
+			return errIrregular
+		}
 
 		for _, e := range page {
 			if err := w.add(e); err != nil {

@@ -75,14 +75,15 @@ func (s *Server) UploadPart(stream grpc.ClientStreamingServer[proto.WriteRequest
 
 	h, source := first.Part, first.Source
 	u := uploadOf(h.GetUpload())
-	foreign := source != nil && (source.File.GetMountId() != h.GetUpload().GetMountId() || source.Length != h.Length)
+	mount := h.GetUpload().GetMountId()
+	foreign := source != nil && (source.File.GetMountId() != mount || source.Length != h.GetLength())
 	if h.GetNumber() < 1 || h.Length < 0 || h.Length > maxPartBytes || len(first.Data) > 0 || foreign {
 		return rpc.ToStatus(dfs.Errorf(dfs.InvalidArgument, "upload", u.Path,
 			"the first message must describe a part of at most 5 GiB, and any source must be in the same store"))
 	}
 
 	part := &proto.UploadedPart{Number: h.Number, Length: h.Length}
-	err = s.withUploader(ctx, h.Upload.GetMountId(), u.Path, func(store ufs.Uploader) (err error) {
+	err = s.withUploader(ctx, mount, u.Path, func(store ufs.Uploader) (err error) {
 		if source != nil {
 			part.Etag, err = store.CopyPart(ctx, u, int(h.Number), extentOf(source))
 			return err
@@ -159,7 +160,8 @@ func completionOf(header *proto.WriteHeader, store ufs.Store) (*ufs.Completion, 
 
 	completion := &ufs.Completion{ID: c.Id, Overwrite: c.Overwrite}
 	for _, part := range c.Parts {
-		completion.Parts = append(completion.Parts, ufs.Part{Number: int(part.Number), ETag: part.Etag, Size: part.Length})
+		completion.Parts = append(completion.Parts,
+			ufs.Part{Number: int(part.Number), ETag: part.Etag, Size: part.Length})
 	}
 	return completion, nil
 }
