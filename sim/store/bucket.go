@@ -48,8 +48,21 @@ func symlinkObject(target string) *node {
 // Rename implements ufs.Store with the production code for object stores, so each copy and each
 // delete is a request of its own.
 func (b bucketHandle) Rename(ctx context.Context, from, to string, o ufs.RenameOptions) error {
+	return b.production().Rename(ctx, from, to, o)
+}
+
+// Remove implements ufs.Store. Only the production code knows the mark that an interrupted rename
+// leaves in a directory.
+func (b bucketHandle) Remove(ctx context.Context, path string) error {
+	if err := b.Store.Remove(ctx, path); !dfs.IsKind(err, dfs.NotEmpty) {
+		return err
+	}
+	return b.production().Remove(ctx, path)
+}
+
+func (b bucketHandle) production() *objectstore.Store {
 	config := objectstore.Config{URI: b.h.s.name, FlatListing: true, EarlyConditions: true} // Skip measuring.
-	return objectstore.New(b.h.n, objects{b.h}, config).Rename(ctx, from, to, o)
+	return objectstore.New(b.h.n, objects{b.h}, config)
 }
 
 // objects presents a bucket's tree as keys, with as much of objectstore.Bucket as a rename needs.

@@ -201,8 +201,8 @@ func (s *Server) create(ctx context.Context, header *proto.WriteHeader) (w ufs.W
 		return nil, err
 	}
 
-	w, err = store.Create(ctx,
-		path, ufs.CreateOptions{Properties: properties, WaitForStore: true, Completion: completion})
+	o := ufs.CreateOptions{Properties: properties, WaitForStore: true, Completion: completion}
+	w, err = store.Create(ctx, path, o)
 	return w, dfs.Wrap(err, "write", path)
 }
 
