@@ -202,7 +202,9 @@ func TestProperties(t *testing.T) {
 		f.appendTo("/remote/"+key, dfs.WriteCacheThrough)
 		for _, suffix := range []string{"-s3", "-cp", ""} {
 			f.hasLabels(direct, key+suffix, labels)
-			isCached(key + suffix)
+			if key == "put" || suffix == "" { // The store copies a larger object by itself.
+				isCached(key + suffix)
+			}
 		}
 	}
 
