@@ -135,7 +135,8 @@ func TestS3PassedUploads(t *testing.T) {
 func TestS3BatchDelete(t *testing.T) {
 	f := start(t, 1)
 	store := f.mountS3()
-	c, direct := f.alice.s3(f.gateway), s3Client(store.Endpoint, remotestore.AccessKey, remotestore.SecretKey)
+	c := f.newUser("root").s3(f.gateway)
+	direct := s3Client(store.Endpoint, remotestore.AccessKey, remotestore.SecretKey)
 	deleteAll := func(keys []types.ObjectIdentifier) *s3.DeleteObjectsOutput {
 		in := &s3.DeleteObjectsInput{Bucket: new(remote), Delete: &types.Delete{Objects: keys}}
 		out, err := c.DeleteObjects(f.ctx, in)
@@ -167,7 +168,9 @@ func TestS3BatchDelete(t *testing.T) {
 		f.ok(errorOf(direct.PutObject(f.ctx, &s3.PutObjectInput{Bucket: new(remote), Key: &key})))
 		keys = append(keys, types.ObjectIdentifier{Key: &key})
 	}
-	deleteAll(keys)
+	if out := deleteAll(keys); len(out.Errors) > 0 {
+		t.Errorf("nested directories: %s", *out.Errors[0].Message)
+	}
 
 	for _, lister := range []*s3.Client{c, direct} {
 		left, err := lister.ListObjectsV2(f.ctx, &s3.ListObjectsV2Input{Bucket: new(remote)})
