@@ -25,8 +25,13 @@ type removalBatch struct {
 }
 
 func (b *removalBatch) add(ctx context.Context, s *dfs.FileStatus) error {
+	limit := ufs.RemoveBatchFiles
+	if s.ObjectStore == "" { // Each file is a request of its own.
+		limit = b.t.concurrency()
+	}
+
 	b.files = append(b.files, s)
-	if len(b.files) < ufs.RemoveBatchFiles {
+	if len(b.files) < limit {
 		return nil
 	}
 	return b.flush(ctx)
