@@ -6,6 +6,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -194,6 +195,7 @@ func testConcurrentUnrefPair(t *testing.T) {
 		}
 		wg.Wait()
 	}
+	synctest.Wait() // The evictor may have taken over the removal of the last segment.
 
 	if n := s.index.files.len(); n != 0 {
 		t.Errorf("%d files in memory", n)
