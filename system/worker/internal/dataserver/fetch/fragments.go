@@ -286,15 +286,40 @@ func (r *reader) fetchRun(ctx context.Context, run []*fragment) {
 }
 
 // publishFragment passes a fragment to its waiters, and caches its page if that is now complete.
+// If the file is damaged, they get that error instead.
 func (r *reader) publishFragment(ctx context.Context, g *fragment, data []byte) {
-	sum := crc32.Checksum(data, castagnoli)
+	f := r.f
+	if err := f.knownDamage(r.q.File, r.ref); err != nil {
+		r.failFragments([]*fragment{g}, err)
+		return
+	}
 
-	r.f.mu.Lock()
-	r.f.fragments.keep(g, data, sum)
-	r.f.mu.Unlock()
+	sum := crc32.Checksum(data, castagnoli)
+	f.mu.Lock()
+	f.fragments.keep(g, data, sum)
+	f.mu.Unlock()
+
+	page := r.assemblePage(g.start)
+	if page == nil {
+		g.ready.Set()
+		return
+	}
+	defer page.Free()
+
+	start, _ := r.ref.PageSpan(g.start)
+	cached, err := f.checkHash(ctx, r.q.File, r.ref, start, page.Bytes())
+	if err != nil {
+		r.failFragments([]*fragment{g}, err)
+		return
+	}
+	defer cached()
 
 	g.ready.Set()
-	r.assemblePage(ctx, g.start)
+	if f.c.Store.Fill(ctx, r.ref, start, page.Bytes()) {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.fragments.pages.Delete(pageKey{r.ref.File, start})
+	}
 }
 
 // failFragments ends the fetches of a run with an error, and removes them from the history.
@@ -302,7 +327,7 @@ func (r *reader) failFragments(run []*fragment, err error) {
 	err = r.f.fetchError(err)
 	for _, g := range run {
 		r.f.mu.Lock()
-		g.err = err
+		g.data, g.err = nil, err
 		if p := r.partialPageAt(g.start); p != nil {
 			p.fragments = slices.DeleteFunc(p.fragments, func(other *fragment) bool { return other == g })
 		}
@@ -311,8 +336,9 @@ func (r *reader) failFragments(run []*fragment, err error) {
 	}
 }
 
-// assemblePage caches the page at offset if its fragments cover it.
-func (r *reader) assemblePage(ctx context.Context, offset int64) {
+// assemblePage returns the page at offset, which the caller must free, or nil unless its fragments
+// cover it.
+func (r *reader) assemblePage(offset int64) *rpc.PageBuffer {
 	f := r.f
 	start, end := r.ref.PageSpan(offset)
 
@@ -331,29 +357,17 @@ func (r *reader) assemblePage(ctx context.Context, offset int64) {
 	f.mu.Unlock()
 
 	if covered != end {
-		return
+		return nil
 	}
 
 	page := rpc.NewPageBuffer(int(end - start))
-	defer page.Free()
-
 	for _, g := range parts {
-		data, _ := f.verified(g) // The fetch has succeeded, so there is no error.
+		data, _ := f.verified(g)
 		if data == nil {
-			return
+			page.Free()
+			return nil
 		}
 		copy(page.Bytes()[g.start-start:], data)
 	}
-
-	cached, err := f.checkHash(ctx, r.q.File, r.ref, start, page.Bytes())
-	if err != nil {
-		return
-	}
-	defer cached()
-
-	if f.c.Store.Fill(ctx, r.ref, start, page.Bytes()) {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.fragments.pages.Delete(pageKey{r.ref.File, start})
-	}
+	return page
 }

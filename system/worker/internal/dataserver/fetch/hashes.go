@@ -20,9 +20,10 @@ import (
 // byte is hashed once, in whatever order and ranges the file is fetched. A page that is fetched
 // again is only compared with a checksum of what was hashed.
 //
-// The page that completes the file is neither served nor cached before the verdict, so no reader
-// gets all of a damaged file. Readers may have got its other pages, and must not continue with new
-// ones. So the file's misses keep failing until a reader starts over.
+// The page or fragment that completes the file is neither served nor cached before the verdict, so
+// no reader gets all of a damaged file. Readers may have got its other pages, and must not continue
+// with new ones. So the file's misses keep failing until a reader or a load starts over. Other
+// prefetches do not count, because they may be working for such a reader.
 
 const (
 	// maxHashChecks limits the checks. A forgotten one starts again from the cache.
@@ -44,7 +45,7 @@ type hashCheck struct {
 	arriving map[int64][]byte // pages that may not be cached yet, by offset
 
 	failedAt  time.Time // zero unless the file is damaged
-	restartAt time.Time // from then on, a fetch of the first page begins a new check
+	restartAt time.Time // from then on, startOver begins a new check
 }
 
 // prefixSum is the checksum of a file's bytes before end.
@@ -79,7 +80,7 @@ func (f *Fetcher) checkHash(
 	}
 	defer c.mu.Unlock()
 
-	if c.refuses(offset, f.h.Now()) {
+	if c.isDamaged(f.h.Now()) {
 		return nil, f.errDamaged(m)
 	}
 	if c.hash == nil {
@@ -145,10 +146,40 @@ func (f *Fetcher) hashCheckOf(file dfs.FileVersion) *hashCheck {
 	return c
 }
 
-// refuses reports whether a range at offset is refused because of an earlier mismatch.
-func (c *hashCheck) refuses(offset int64, now time.Time) bool {
-	startsOver := offset == 0 && !now.Before(c.restartAt)
-	return !c.failedAt.IsZero() && !startsOver && now.Sub(c.failedAt) < damageMemory
+// withHashCheck calls use with the locked check of a file, if it has one.
+func (f *Fetcher) withHashCheck(file dfs.FileVersion, use func(*hashCheck)) {
+	f.mu.Lock()
+	c := f.hashChecks.Get(file)
+	f.mu.Unlock()
+
+	if c != nil && c.mu.Lock(f.ctx) == nil {
+		defer c.mu.Unlock()
+		use(c)
+	}
+}
+
+// startOver lets a file that has failed its check be fetched again.
+func (f *Fetcher) startOver(file dfs.FileVersion) {
+	f.withHashCheck(file, func(c *hashCheck) {
+		if !f.h.Now().Before(c.restartAt) {
+			c.failedAt = time.Time{}
+		}
+	})
+}
+
+// knownDamage returns the error of an earlier mismatch, or nil.
+func (f *Fetcher) knownDamage(m *proto.FileRef, ref *blockstore.Ref) (err error) {
+	f.withHashCheck(ref.File, func(c *hashCheck) {
+		if c.isDamaged(f.h.Now()) {
+			err = f.errDamaged(m)
+		}
+	})
+	return err
+}
+
+// isDamaged reports whether fetches are refused because of an earlier mismatch.
+func (c *hashCheck) isDamaged(now time.Time) bool {
+	return !c.failedAt.IsZero() && now.Sub(c.failedAt) < damageMemory
 }
 
 // write hashes data, which begins at c.next.

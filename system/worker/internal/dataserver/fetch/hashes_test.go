@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"errors"
 	"hash"
 	"io"
 	"slices"
@@ -104,6 +105,70 @@ func testDamagedFile(t *testing.T, pages []int64) {
 		if err := read(page); err != nil {
 			t.Fatalf("reading page %d of the repaired file: %v", page, err)
 		}
+	}
+}
+
+// TestShortReadsOfDamagedFile checks that the fragment that would complete a damaged file is refused,
+// also when the kernel asks again for less.
+func TestShortReadsOfDamagedFile(t *testing.T) { testenv.Virtual(t, testShortReadsOfDamagedFile) }
+
+func testShortReadsOfDamagedFile(t *testing.T) {
+	f, _, read := setupHashed(t, 6)
+	damaged := slices.Clone(f.content)
+	damaged[0]++
+	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, damaged)
+	readPart := func(offset, length int64) error {
+		return f.fetcher.Read(t.Context(), fetch.Request{File: f.ref, Offset: offset, Length: length},
+			func(fetch.Piece) error { return nil })
+	}
+
+	if err := errors.Join(read(0), read(1), read(2), read(4), read(5), readPart(3*mib, mib/2)); err != nil {
+		t.Fatal(err)
+	}
+	for _, length := range []int64{mib / 2, mib / 2, 4096} {
+		if err := readPart(3*mib+mib/2, length); !dfs.IsKind(err, dfs.Stale) {
+			t.Errorf("reading %d of the missing bytes: %v", length, err)
+		}
+	}
+}
+
+// TestPrefetchDoesNotHideDamage checks that a reader learns of a mismatch that its readahead has
+// found, even if the start of the file is prefetched again in the meantime.
+func TestPrefetchDoesNotHideDamage(t *testing.T) {
+	for name, purpose := range map[string]fetch.Purpose{
+		"readahead": fetch.Readahead, "plan": fetch.Plan, "guess": fetch.Guess,
+	} {
+		testenv.RunVirtual(t, name, func(t *testing.T) { testPrefetchAfterDamage(t, purpose) })
+	}
+}
+
+func testPrefetchAfterDamage(t *testing.T, purpose fetch.Purpose) {
+	f, _, read := setupHashed(t, 6)
+	damaged := slices.Clone(f.content)
+	damaged[0]++
+	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, damaged)
+	prefetch := func(purpose fetch.Purpose, page, pages int64) error {
+		_, err := f.fetcher.Prefetch(t.Context(),
+			fetch.Range{File: f.ref, Offset: page * mib, Length: pages * mib, Purpose: purpose})
+		return err
+	}
+
+	if err := errors.Join(read(0), read(1), read(2)); err != nil {
+		t.Fatal(err)
+	}
+	if err := prefetch(fetch.Readahead, 3, 3); !dfs.IsKind(err, dfs.Stale) {
+		t.Fatalf("prefetching the rest: %v", err)
+	}
+
+	time.Sleep(3 * time.Second)
+	_ = prefetch(purpose, 0, 1)
+	if err := errors.Join(read(3), read(4), read(5)); err == nil {
+		t.Error("the reader has got all of a damaged file")
+	}
+
+	ufstest.Put(t.Context(), t, f.ufs.Store, f.ref.UfsPath, f.content)
+	if err := prefetch(fetch.Load, 0, 6); err != nil {
+		t.Errorf("loading the repaired file: %v", err)
 	}
 }
 

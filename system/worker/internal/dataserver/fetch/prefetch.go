@@ -81,6 +81,10 @@ func (f *Fetcher) prefetch(ctx context.Context, r Range, ref *blockstore.Ref) (f
 		return 0, err
 	}
 
+	if r.Offset == 0 && r.Purpose == Load && r.Peer == "" {
+		f.startOver(ref.File)
+	}
+
 	end := r.Offset + min(r.Length, ref.Length-r.Offset) // cannot overflow
 	for ; r.Offset < end && err == nil; r.Offset += r.Length {
 		var n int64
@@ -126,7 +130,7 @@ func (f *Fetcher) prefetchSlice(ctx context.Context, r Range, ref *blockstore.Re
 			return fetched, nil
 		}
 	}
-	return fetched, noSpaceError(r.File)
+	return fetched, cmp.Or(f.knownDamage(r.File, ref), noSpaceError(r.File))
 }
 
 // awaitCached waits for the fetches of a range that are in flight, and reports whether all of it is
@@ -329,7 +333,7 @@ func (p *pass) fetchRun(stream *transfer.Stream, from, to int64) (fetched int64,
 
 			fetched += pf.end - pf.key.start
 			if !f.c.Store.Has(&p.ref, pf.key.start) {
-				return fetched, noSpaceError(p.r.File)
+				return fetched, cmp.Or(f.knownDamage(p.r.File, &p.ref), noSpaceError(p.r.File))
 			}
 		}
 	}

@@ -151,7 +151,12 @@ func (r *reader) miss() error {
 		return dfs.Errorf(dfs.NotFound, "read", r.q.File.UfsPath,
 			"bytes at %d are not on this worker and the under store does not have "+
 				"them yet: read from a worker that has the block", r.next)
-	case r.q.Role != AsRoot:
+	}
+
+	if r.next == 0 {
+		r.f.startOver(r.ref.File)
+	}
+	if r.q.Role != AsRoot {
 		return r.missInBroadcast()
 	}
 
